@@ -111,6 +111,7 @@ HANDLERS: Final[Mapping[str, str]] = {
     "CheckStore": "data.snapshots.check_store",
     "WatchStore": "data.snapshots.watch_store",
     "CloseStore": "data.snapshots.close_store",
+    "ReleaseStores": "data.snapshots.release_stores",
     "RemoveStore": "data.snapshots.remove_store",
     "TakeSnapshot": "data.snapshots.take",
     "StartFromSnapshot": "data.live.start_from",

@@ -21,6 +21,7 @@ from gary.core.io.snapshot_requests import (
     OfferSnapshot,
     OpenStore,
     PullSnapshot,
+    ReleaseStores,
     RemoveStore,
     ReserveSpace,
     ScrubSnapshot,
@@ -123,6 +124,7 @@ class SnapshotStores:
             CheckStore: self._check,
             WatchStore: self._watch_changes,
             CloseStore: self._close,
+            ReleaseStores: self._release,
             RemoveStore: self._remove,
             OfferSnapshot: self._offer,
             PullSnapshot: self._pull,
@@ -219,6 +221,12 @@ class SnapshotStores:
         yield CHANGE_S
         self._check_unused(host, request.store)
         self._aborted.discard((host, host.boots, request.store.deployment))
+
+    def _release(self, host: Host, request: ReleaseStores) -> Steps[None]:
+        for store in (each for each in host.data.stores if each.deployment == request.deployment):
+            self._check_unused(host, store)
+            host.data.stores[store].opened_in = 0
+        yield CHANGE_S
 
     def _change(
         self, apply: Callable[[Host, SimulatedStore, Any], None], host: Host, request: SnapshotRequest

@@ -69,6 +69,13 @@ class CloseStore(IoRequest[None]):
 
 
 @dataclass(frozen=True, slots=True)
+class ReleaseStores(IoRequest[None]):
+    """Request to unmount the image of a removed application, if it is mounted. Later requests wait for this one."""
+
+    deployment: str
+
+
+@dataclass(frozen=True, slots=True)
 class ReserveSpace(IoRequest[StoreContents]):
     """Request to check, while the services still run, that ``ImportData`` can work, and to make room for it."""
 

@@ -28,6 +28,7 @@ from gary.volumes.replication.snapshots import ReplicatedMounts, Store
 if TYPE_CHECKING:
     from gary.core.replication.batches import Batches
     from gary.core.replication.group import Group
+    from gary.core.replication.unused_images import UnusedImages
     from gary.core.replication.volume_names import VolumeNames
 
 
@@ -45,6 +46,7 @@ class ReplicationManager:
         """Dropped groups whose import may still be running. Their deployment's groups wait for that too."""
         self._batches: Batches | None = None
         self._names: VolumeNames | None = None
+        self._images: UnusedImages | None = None
         self._touched: dict[DeploymentId, None] = {}
         self._decided: dict[DeploymentId, object] = {}
         for deployment, group, raw in stored_records.read_groups(records):
@@ -57,6 +59,7 @@ class ReplicationManager:
                 self._saved.setdefault(deployment, {})[group] = saved
         for deployment in self._saved:
             self._note_names(deployment)
+            self.images.note(deployment)
 
     def groups(self, deployment: DeploymentId) -> Mapping[str, Group]:
         """Return the deployment's groups by ID: those of its spec, and former ones of which this node has a record."""
@@ -111,6 +114,7 @@ class ReplicationManager:
             yield
         finally:
             self._changing -= Counter((deployment,))
+            self.images.note(deployment)
             self.look_soon(deployment)
 
     def is_changing(self, deployment: DeploymentId) -> bool:
@@ -128,6 +132,7 @@ class ReplicationManager:
     def _drop(self, deployment: DeploymentId) -> None:
         """Keep the state and the data of a deployment that this node no longer has, for its next deploy."""
         self._decided.pop(deployment, None)
+        self.images.note(deployment, (group.local.store for group in self._groups[deployment].values()))
         for id, group in self._groups.pop(deployment).items():
             group.home.end_operations("the application was removed")
             group.local.writes.report()
@@ -149,6 +154,14 @@ class ReplicationManager:
         groups, removed = self._groups.get(deployment, {}), self._saved.get(deployment, {})
         self._names.note(deployment, groups.values(), removed.values())
 
+    @property
+    def images(self) -> UnusedImages:
+        if self._images is None:
+            from gary.core.replication.unused_images import UnusedImages
+
+            self._images = UnusedImages(self._node, self.is_changing)
+        return self._images
+
     def look_soon(self, deployment: DeploymentId) -> None:
         if self.groups(deployment):
             self._touched[deployment] = None
@@ -169,11 +182,13 @@ class ReplicationManager:
                 self._node.evaluate(id)
 
     def flush(self) -> None:
-        """Send the groups' messages, fence requests and volume names. Call it at the end of each input."""
+        """Send the groups' messages, fence requests, volume names and unmounts. Call it at the end of each input."""
         if self._batches is not None:
             self._batches.flush()
         if self._names is not None:
             self._names.flush()
+        if self._images is not None:
+            self._images.flush()
 
     def _decisions(self, deployment: Deployment) -> object:
         state = deployment.state

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Protocol
 
 from gary.core.host.host_checks import EngineChecks
+from gary.core.storage.tombstones import Tombstones
 from gary.core.storage.write_queue import After, WriteQueue
 from gary.core.volumes.moves.node_interface import MovingNode
 from gary.storage.base import Write
@@ -13,6 +14,7 @@ from gary.storage.base import Write
 
 class ReplicatingNode(MovingNode, Protocol):
     host_checks: EngineChecks
+    tombstones: Tombstones
     write_queue: WriteQueue
 
     def persist(self, writes: Sequence[Write], after: After = ...) -> None:

@@ -118,6 +118,7 @@ class LiveHost:
             imported = [each.mount for each in entries if each.stage.is_complete() or each.has_data()]
             return {mount for mount in mounts if any(covers(outer, mount) for outer in imported)}
 
+        await self._snapshots.reopen(stores)
         return await asyncio.to_thread(find)
 
     async def place_of(self, stores: Collection[Store], path: str) -> Path | None:
@@ -128,6 +129,7 @@ class LiveHost:
             entries = (LiveData(self._snapshots.find(store).live.resolve() / DATA).covering(mount) for store in stores)
             return next((entry.path_of(mount) for entry in entries if entry), None)
 
+        await self._snapshots.reopen(stores)
         return await asyncio.to_thread(find)
 
     async def upload_paths(self, request: StartRequest) -> Mapping[str, Path]:

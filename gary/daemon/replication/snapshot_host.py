@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from weakref import WeakValueDictionary
 
 from gary.config import AgentConfig
 from gary.core.io.snapshot_requests import (
@@ -19,6 +20,7 @@ from gary.core.io.snapshot_requests import (
     OfferSnapshot,
     OpenStore,
     PullSnapshot,
+    ReleaseStores,
     RemoveStore,
     ScrubSnapshot,
     StartFromSnapshot,
@@ -82,6 +84,7 @@ class SnapshotHost:
         # A check that waited for a thread behind slow copies would look like a disk that hangs.
         self._check_threads = ThreadPoolExecutor(_CHECKS_AT_ONCE, "store-check")
         self._checks = SlowChecks(self._begin_check, self._written_bytes)
+        self._releasing: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._resizing: list[asyncio.Task[None]] = []
 
     async def close(self) -> None:
@@ -97,7 +100,20 @@ class SnapshotHost:
         await self._prepare(store)
         return await asyncio.to_thread(self._stores.open, store)
 
+    async def reopen(self, stores: Collection[Store]) -> None:
+        """Open those of ``stores`` that were released, and leave the others alone. Raises like ``open``."""
+        for store in stores:
+            await self._wait_for_release(store)
+            if self._stores.is_released(store):
+                await self.open(store)
+
+    async def _wait_for_release(self, store: Store) -> None:
+        if (lock := self._releasing.get(store.deployment)) is not None:
+            async with lock:
+                pass
+
     async def _prepare(self, store: Store) -> None:
+        await self._wait_for_release(store)
         if not self._can_receive and not await asyncio.to_thread(self._stores.has, store):
             await self._check_receiving()
         if not self._resizing:
@@ -144,6 +160,13 @@ class SnapshotHost:
     async def close_store(self, request: CloseStore) -> None:
         await self._drop_all(request.store, in_image=True)
         await asyncio.to_thread(self._close, request.store)
+
+    @_handler
+    async def release_stores(self, request: ReleaseStores) -> None:
+        async with self._releasing.setdefault(request.deployment, asyncio.Lock()):
+            for store in [each for each in self._interrupted if each.deployment == request.deployment]:
+                await self._drop_all(store)
+            await asyncio.to_thread(self._stores.release, request.deployment)
 
     @_handler
     async def remove_store(self, request: RemoveStore) -> None:

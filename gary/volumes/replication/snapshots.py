@@ -162,7 +162,8 @@ class WriteCheck:
 
 @dataclass(frozen=True, slots=True)
 class ListedStore:
-    """A store on this host. If it is not ``is_mounted``, its live data and snapshots are unknown.
+    """A store on this host. Its live data and snapshots are unknown unless it ``is_mounted``, or was until it was
+    released.
 
     ``image_bytes``: the space that the image takes, or 0 on the host's own btrfs. An application's stores share it.
     ``is_set_aside``: it is a damaged image, which can only be removed. ``store.group`` is then the ID of that image.

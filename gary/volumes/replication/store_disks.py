@@ -303,6 +303,8 @@ class ImageDisk(StoreDisk):
 
     def grow(self, more_bytes: int = 0) -> bool:
         with self.lock:
+            if not self.root.is_mount():  # The calls below would reach the host's own file system.
+                raise DataError(f"{self._image} is not mounted")
             self.is_live = bool(self._live_stores())
             self._is_overcommitted = not self._file.reserve_chunks(is_live=self.is_live)
             if self._is_overcommitted:

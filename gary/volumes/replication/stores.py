@@ -30,6 +30,8 @@ class Stores:
         self._disks: dict[str, StoreDisk] = {}
         self._directories: dict[Store, StoreDirectory] = {}
         self._opened: set[Store] = set()
+        self._released: dict[Store, ListedStore] = {}
+        """What each store had when its image was released. That stays true until the store is opened or removed."""
 
     def open(self, store: Store) -> StoreDirectory:
         """Create and mount a store if necessary. The first call also deletes what a crash has left."""
@@ -51,6 +53,7 @@ class Stores:
                 if store not in self._opened:
                     directory.clean()
             self._opened.add(store)
+            self._released.pop(store, None)
         return directory
 
     def has(self, store: Store) -> bool:
@@ -72,6 +75,7 @@ class Stores:
                 if not disk.exists() or not any(disk.root.iterdir()):
                     disk.remove()
             self._opened.discard(store)
+            self._released.pop(store, None)
             self._directories.pop(store, None)
             disk.listings.pop(directory.path, None)
             disk.integrity.remove(store.group)
@@ -88,6 +92,18 @@ class Stores:
                 for each in [each for each in tuple(self._directories) if each.deployment == store.deployment]:
                     self._opened.discard(each)
                     del self._directories[each]  # The file system may have lost its last transactions.
+
+    def release(self, deployment: str) -> None:
+        """Unmount the image of a deployment, and keep listing what its stores have."""
+        stores = [_read_store(record) for record in (self._root / deployment).glob("*.json")]
+        if stores and (disk := self.find(stores[0]).disk).root.is_mount():
+            with disk.lock:
+                listed = {store: self._listed(store) for store in stores}
+                self.unmount(stores[0])
+                self._released.update(listed)
+
+    def is_released(self, store: Store) -> bool:
+        return store in self._released
 
     def replace_damaged_image(self, store: Store) -> None:
         """Begin with a new image if this one has damaged metadata, which no new snapshot would repair."""
@@ -136,6 +152,8 @@ class Stores:
     def _listed(self, store: Store) -> ListedStore:
         if (damaged := paths.status(path := self._record(store).with_suffix(DAMAGED))) is not None:
             return ListedStore(store, str(path), damaged.st_size, False, False, (), is_set_aside=True)
+        if (released := self._released.get(store)) is not None:
+            return released
         directory = self.find(store)
         image = paths.status(directory.disk.directory / IMAGE)
         image_bytes = 0 if image is None else min(image.st_size, image.st_blocks * 512)

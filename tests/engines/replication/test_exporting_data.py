@@ -127,6 +127,7 @@ def test_compose_continues_with_the_exported_data_and_gary_with_what_compose_wro
         assert "export-data shop" in host.agent.run("remove", "shop").talk
 
         hosts.eventually(lambda: marks(host) is None, TIMEOUT_S, "the name is an error")
+        hosts.eventually(lambda: "/groups " not in host.machine.run(["cat", "/proc/mounts"]), 10, "it is unmounted")
         host.engine.prune_volumes()
         assert "export-data" in refusal(lambda: host.docker("volume", "rm", "shop_data"))
         assert "file name too long" in refusal(lambda: project.compose("up", "--detach"))

@@ -40,6 +40,19 @@ def fail_over(it: Console) -> Host:
     return home
 
 
+def test_the_images_of_a_removed_application_are_mounted_only_while_a_command_uses_them(it: Console) -> None:
+    def mounting() -> list[str]:
+        it.cluster.run(2.0)
+        return [h.name for h in it.cluster.hosts for store in h.data.stores.values() if store.opened_in == h.life]
+
+    it.begin(Partition.HOLD)
+    assert len(mounting()) > 1
+    remove(it)
+    assert mounting() == []
+    it.run("export-data shop")
+    assert (writers(it.home), mounting()) == ([it.home.name], [])
+
+
 @pytest.mark.parametrize("partition", [Partition.HOLD, Partition.FAILOVER])
 @pytest.mark.parametrize("replicate", [OFTEN, None])
 def test_a_later_deploy_continues_with_what_compose_has_written(it: Console, partition, replicate) -> None:

@@ -8,6 +8,7 @@ only by knowing the name of its data, or its service and its key in the file. A 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack
 from dataclasses import asdict, replace
 from typing import TYPE_CHECKING, Final
 
@@ -77,9 +78,9 @@ class _Search:
         volumes.update(self._hash(name) for names in anonymous.values() for name in names)
         trails = tuple(HashedPath(each.trail, 0) for each in self._sought if each.trail)
         paths = Search(self._salt, trails, self._policy)
-        stores = await self._opened(saved for saved, _, _ in groups) if measures else {}
-        request = InspectData(paths, frozenset(volumes), stores, MEASURING_S * measures)
-        found = await self._node.tasks.io(request)
+        with ExitStack() as reserved:
+            stores = await self._opened((saved for saved, _, _ in groups), reserved) if measures else {}
+            found = await self._node.tasks.io(InspectData(paths, frozenset(volumes), stores, MEASURING_S * measures))
         filled = {item: [*filter(None, map(found.ordinary.get, names))] for item, names in anonymous.items()}
         return DataReport(
             tuple(self._ordinary(found)),
@@ -133,9 +134,11 @@ class _Search:
                 names = saved.owned or sorted({source for home in homes for source in home.sources})
                 yield from ((saved, item, name) for name in names for item in self._items(id, name))
 
-    async def _opened(self, groups: Iterable[SavedGroup]) -> dict[Store, str]:
+    async def _opened(self, groups: Iterable[SavedGroup], reserved: ExitStack) -> dict[Store, str]:
+        """Return the paths of the stores, which stay mounted while they are ``reserved``."""
         paths = {}
         for store in sorted({saved.store for saved in groups if saved.has_store and saved.voter.is_home}):
+            reserved.enter_context(self._node.replicator.images.reading(store.deployment))
             with self._node.replicator.changing(store.deployment):
                 paths[store] = (await self._node.tasks.io(OpenStore(store))).path
         return paths
