@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 
     from gary.protocol.replies import (
         access,
+        actions,
         backups,
         common,
         containers,
@@ -343,6 +344,9 @@ SUMMARY: Operation[status.SummaryReply] = Operation(
 )
 STATUS: Operation[status.StatusReply] = Operation(
     "status", {_VIEW: "status.status:status"}, _GET, _BRIEF, traits=_HEALTH
+)
+ACTIONS: Operation[actions.ActionsReply] = Operation(
+    "actions", {_VIEW: "status.actions:actions"}, f"{_GET}/actions", _ANY_SERVICE
 )
 PROMISES: Operation[status.PromisesReply] = Operation(
     "promises", {_VIEW: "status.status:promises"}, f"{_GET}/promises", traits=_HEALTH

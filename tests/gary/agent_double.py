@@ -21,6 +21,7 @@ FIRST_QUESTIONS: dict[str, Any] = {
     "version": {"version": __version__, "protocol": 1, "node": "a" * 32, "name": "node-a", "cluster": CLUSTER.hex()},
     "holders": {"deployment": "0", "here": True, "holders": []},
     "resolve": [{"node": "a", "services": {}, "notes": []}],
+    "actions": {"actions": []},
     "placement": CommandError(ErrorCode.UNAVAILABLE, "no member has answered"),
 }
 """Default responses to the requests that the CLI sends around a command about a deployment."""

@@ -108,10 +108,11 @@ def restored_lines(plan: RestorePlan, finished: RestoreStatus | None, missing: S
     return lines
 
 
-def last_backup_line(status: StatusReply) -> str:
+def last_backup_line(status: StatusReply, command: str | None) -> str:
+    """``command`` makes a backup, if the user can make one now."""
     backup = status.get("backup")
     if backup is None or (last := backup["last"]) is None:
-        return f"Last backup: none; to make one now, run: {shell_command('gary backup {}', status['name'])}"
+        return "Last backup: none" + (f"; to make one now, run: {command}" if command else "")
     upcoming = f"; next at {at}" if (at := _time(backup["next_at"])) else ""
     return f"Last backup: {age(last['age_s'])}, {format_size(last['size_bytes'])}{upcoming}"
 

@@ -81,6 +81,11 @@ class Client:
         """Whether the agent's host is the machine on which this command runs."""
         return True
 
+    @property
+    def context(self) -> str:
+        """The name of the context that has the agent's host, or an empty string."""
+        return ""
+
     def close(self) -> None:
         """End the connection to the agent's host, if there is one. The next request makes a new one."""
 

@@ -2,13 +2,25 @@
 
 from __future__ import annotations
 
-import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
 from gary.cli.backups.backup_output import age, status_lines
 from gary.cli.connection.client import Client
-from gary.cli.dashboard.elements import Command, Node, actions, badge, lines, link, meter, note, section, table, tag
+from gary.cli.dashboard.elements import (
+    Command,
+    Node,
+    actions,
+    badge,
+    lines,
+    link,
+    meter,
+    note,
+    section,
+    table,
+    tag,
+    verdict_badge,
+)
 from gary.cli.dashboard.page_data import PageData
 from gary.cli.dashboard.spans import spans_by_slot
 from gary.cli.dashboard.timeline import timeline
@@ -17,14 +29,17 @@ from gary.cli.networks.addresses_output import port_list
 from gary.cli.output.cells import local_time, reason_cell
 from gary.cli.replication.replication_output import promotion_advice
 from gary.cli.status.events_output import event_line
-from gary.cli.status.problems_output import causes_with_fixes, other_titles
+from gary.cli.status.problems_output import causes_with_fixes, other_problem_lines
 from gary.cli.status.protection import loss_lines
 from gary.cli.status.replica_table import displayed_slots, problem_lines
+from gary.core.commands.node_names import counted
 from gary.model.errors import CommandError, ErrorCode
+from gary.model.problem_codes import ProblemCode
 from gary.protocol import operations as ops
 from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
+    from gary.protocol.replies.actions import ActionRow
     from gary.protocol.replies.containers import LogLine
     from gary.protocol.replies.deploy import GenerationRow
     from gary.protocol.replies.replication import CopyRow, GroupRow
@@ -35,6 +50,19 @@ LOG_LINES_MAX: Final = 200
 LOG_REPLICAS_MAX: Final = 20
 """The logs are read again for each refresh, so those of more replicas are shown one replica at a time."""
 EVENTS_SHOWN: Final = 30
+_BACKUP_ACTIONS: Final = {"backup": "Back up now", "backups": "List"}
+_DRILL_ACTIONS: Final = {"drill": "From a copy", "drill_backup": "From a backup"}
+_OTHER_ACTIONS: Final = {
+    "logs": "Follow the logs",
+    "shell": "Open a shell",
+    "scale": "Scale",
+    "start": "Start",
+    "restart": "Restart",
+    "stop": "Stop",
+    "rebalance": "Spread the replicas",
+    "rollback": "Roll back",
+}
+_BACKUP_STATES: Final[Mapping[str, str]] = {ProblemCode.BACKUP_FAILED: "failed", ProblemCode.BACKUP_OVERDUE: "overdue"}
 
 
 def application_page(data: PageData, app: str, source: str) -> list[Node]:
@@ -42,13 +70,20 @@ def application_page(data: PageData, app: str, source: str) -> list[Node]:
     status = data.call(ops.STATUS, app=app, brief=True)
     if status is None:
         return [data.placeholder("status", app, True)]
-    copies = status["resilience"]
-    problems = lines([*causes_with_fixes(status), *problem_lines(status), *other_titles(status)])
+    service = source.partition("/")[0] or None
+    reply = data.call(ops.ACTIONS, app=app, service=service)
+    offered = reply["actions"] if reply else []
+    commands = _actions(offered, _OTHER_ACTIONS) if reply else data.placeholder("actions", app, service)
+    problems = lines([*causes_with_fixes(status), *problem_lines(status), *other_problem_lines(status)])
     events = data.fetch(
         ("events", app), lambda agent: [each for each in agent.stream(ops.EVENTS, app=app) if "at" in each]
     )
     return [
-        tag("p", badge(status["state"]), f" generation {status['generation']}, stored on {copies['have']} hosts"),
+        tag(
+            "p",
+            verdict_badge(status),
+            f" generation {status['generation']}, stored on {counted(status['resilience']['have'], 'host')}",
+        ),
         problems and section("Problems", problems),
         _addresses(status),
         _services(app, status),
@@ -57,23 +92,27 @@ def application_page(data: PageData, app: str, source: str) -> list[Node]:
             *(
                 [data.placeholder("events", app)]
                 if events is None
-                else timeline(spans_by_slot(events, status["slots"]), time.time())
+                else timeline(spans_by_slot(events, status["slots"]), data.time_of("status", app, True))
             ),
         ),
         _replicas(app, status),
         _copies(app, status),
         _losses(data, app) if status.get("replication") else None,
-        _backups(app, status),
-        _drills(app, status),
+        _backups(status, offered),
+        _drills(status, offered),
         _schedules(status),
         _endpoints(data, app, status),
-        _history(data, app),
+        _history(data, app, offered),
         _logs(data, app, source, status),
         section("Events", _console("Events", [tag("div", event_line(each)) for each in events[-EVENTS_SHOWN:]]))
         if events
         else None,
-        _commands(app, status, source.partition("/")[0]),
+        commands and section("Commands", commands),
     ]
+
+
+def _actions(offered: Iterable[ActionRow], labels: Mapping[str, str]) -> Node:
+    return actions((labels[row["action"]], row["command"]) for row in offered if row["action"] in labels)
 
 
 def _losses(data: PageData, app: str) -> Node:
@@ -100,6 +139,7 @@ def _addresses(status: StatusReply) -> Node:
 
 def _services(app: str, status: StatusReply) -> Node:
     updates = {row["service"]: row for row in status["updates"]}
+    jobs = {slot["service"]: slot["job"] for slot in status["slots"] if "job" in slot}
 
     def row(service: ServiceRow) -> list[Node]:
         name, wanted, update = service["name"], service["wanted"], updates.get(service["name"])
@@ -113,8 +153,10 @@ def _services(app: str, status: StatusReply) -> Node:
             return [name, "claim command", None, image, labels]
         return [
             name,
-            badge(state, "" if service["stopped"] else healthy),
-            tag("span", progress, phase or None),
+            badge(jobs[name])
+            if name in jobs and state == "healthy"
+            else badge(state, "" if service["stopped"] else healthy),
+            tag("span", progress, phase or None) if wanted else None,
             image,
             labels,
         ]
@@ -134,7 +176,7 @@ def _replicas(app: str, status: StatusReply) -> Node:
     hidden = max(0, len(slots) - REPLICAS_MAX) + sum(status["unlisted"].values())
     headings = ("Replica", "State", "Host", "Generation", "Restarts", "Reason", "Logs")
     more = note(f"{hidden} more: ", Command(shell_command("gary status {} --json", app))) if hidden else None
-    return section("Replicas", table("Replicas", headings, map(row, slots[:REPLICAS_MAX])), more)
+    return section("Replicas", table("Replicas", headings, map(row, slots[:REPLICAS_MAX])), more) if slots else None
 
 
 def _copies(app: str, status: StatusReply) -> Node:
@@ -160,25 +202,23 @@ def _copies(app: str, status: StatusReply) -> Node:
     return section("Data", table("Data", ("Replica", "Mode", "Home", "Copies", "Attention"), rows)) if rows else None
 
 
-def _backups(app: str, status: StatusReply) -> Node:
+def _backups(status: StatusReply, offered: Iterable[ActionRow]) -> Node:
     if not (backup := status.get("backup")):
         return None
-    last = backup["last"]
-    state = "failed" if backup["failure"] else "overdue" if backup["is_overdue"] else "current" if last else "none yet"
+    last, faults = backup["last"], filter(None, (_BACKUP_STATES.get(row["code"]) for row in status["other_problems"]))
+    state = next(faults, "current" if last else "none yet")
     head = tag("p", badge(state), f" The last backup was made {age(last['age_s'])}." if last else None)
-    commands = [("Back up now", shell_command("gary backup {}", app)), ("List", shell_command("gary backups {}", app))]
-    return section("Backups", head, lines(status_lines(status)), actions(commands))
+    return section("Backups", head, lines(status_lines(status)), _actions(offered, _BACKUP_ACTIONS))
 
 
-def _drills(app: str, status: StatusReply) -> Node:
+def _drills(status: StatusReply, offered: Iterable[ActionRow]) -> Node:
     if status.get("drill_of"):
         return section("Drills", lines(drill_lines(status)))
-    commands = [("From a copy", shell_command("gary drill {}", app))] if status.get("replication") else []
-    commands += [("From a backup", shell_command("gary drill {} --backup", app))] if status.get("backup") else []
-    if not (drills := status.get("drills", ())) and not commands:
+    drills, commands = status.get("drills", ()), _actions(offered, _DRILL_ACTIONS)
+    if not drills and not commands:
         return None
     state = "none yet" if not drills else "passed" if all(row["passed"] for row in drills) else "failed"
-    return section("Drills", tag("p", badge(state)), lines(drill_lines(status)), actions(commands))
+    return section("Drills", tag("p", badge(state)), lines(drill_lines(status)), commands)
 
 
 def _schedules(status: StatusReply) -> Node:
@@ -215,12 +255,12 @@ def _endpoints(data: PageData, app: str, status: StatusReply) -> Node:
     return section("Endpoints", table("Endpoints", ("Name", "Address", "Reach"), rows)) if rows else None
 
 
-def _history(data: PageData, app: str) -> Node:
+def _history(data: PageData, app: str, offered: Iterable[ActionRow]) -> Node:
+    rollbacks = {each["generation"]: Command(each["command"]) for each in offered if "generation" in each}
+
     def row(each: GenerationRow) -> list[Node]:
         changes = lines(f"{change['service']}: {change['detail'] or change['action']}" for change in each["changes"])
-        rollback = (
-            Command(shell_command("gary rollback {} {}", app, each["generation"])) if each["can_roll_back"] else None
-        )
+        rollback = rollbacks.get(each["generation"])
         action = tag("span.whole", f"{each['action'] or 'change'} on {each['host']}")
         return [str(each["generation"]), local_time(each["at"]), action, badge(each["outcome"]), changes, rollback]
 
@@ -243,7 +283,7 @@ def _logs(data: PageData, app: str, source: str, status: StatusReply) -> Node:
             if error.code is not ErrorCode.NOT_FOUND:  # No replica is running.
                 raise
             return []
-        return sorted(items, key=lambda item: (item.get("timestamp", ""), item["slot"]))[-LOG_LINES_MAX:]
+        return newest_lines(items)
 
     items = data.fetch(("logs", app, shown), read)
     names = ["", *(each["name"] for each in status["services"]), *([source] if "/" in source else ())]
@@ -251,7 +291,7 @@ def _logs(data: PageData, app: str, source: str, status: StatusReply) -> Node:
         link(name or "all", "app", app, name, aria_current=str(name == source).lower(), data_scroll="Logs")
         for name in names
     )
-    rows = [tag("div", tag("b", item["slot"]), " ", item["line"]) for item in items or ()]
+    rows = [tag("div", tag("b", item["slot"]), " ", tag("samp", item["line"])) for item in items or ()]
     return section(
         "Logs",
         tag("nav.choices", *choices, aria_label="Source of the logs"),
@@ -260,28 +300,19 @@ def _logs(data: PageData, app: str, source: str, status: StatusReply) -> Node:
     )
 
 
+def newest_lines(items: Iterable[LogLine]) -> list[LogLine]:
+    """Return an equal share of the newest lines of each output, so that no replica or clock pushes out another's.
+
+    Lines without a time are aligned at their ends.
+    """
+    outputs: dict[tuple[str, str, str], list[LogLine]] = {}
+    for item in items:
+        outputs.setdefault((item["slot"], item["node_name"], item["stream"]), []).append(item)
+    share = max(1, LOG_LINES_MAX // max(1, len(outputs)))
+    kept = [(-later, item) for own in outputs.values() for later, item in enumerate(reversed(own[-share:]))]
+    kept.sort(key=lambda each: (each[1].get("timestamp", ""), each[0], each[1]["slot"], each[1]["stream"]))
+    return [item for _, item in kept]
+
+
 def _console(label: str, rows: Sequence[Node]) -> Node:
     return tag("div.console", *rows, tabindex=0, role="region", aria_label=label)
-
-
-def _commands(app: str, status: StatusReply, chosen: str) -> Node:
-    services = [each for each in status["services"] if not each["is_claim"]]
-    service = next((each for each in services if each["name"] == chosen), next(iter(services), None))
-    name, wanted = (service["name"], service["wanted"]) if service else ("", 1)
-    is_stopped = any(each["stopped"] for each in services)
-    return section(
-        "Commands",
-        actions(
-            [
-                ("Follow the logs", shell_command("gary logs {} -f", app)),
-                ("Open a shell", shell_command("gary exec {}/{} -it -- sh", app, name)),
-                ("Scale", shell_command("gary scale {} {}={}", app, name, wanted)),
-                ("Restart", shell_command("gary restart {}", app)),
-                ("Roll back", shell_command("gary rollback {}", app)),
-                ("Spread the replicas", shell_command("gary rebalance {}", app)),
-                ("Start", shell_command("gary start {}", app))
-                if is_stopped
-                else ("Stop", shell_command("gary stop {}", app)),
-            ]
-        ),
-    )

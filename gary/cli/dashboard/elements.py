@@ -4,14 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import TYPE_CHECKING, Final, TypeAlias
 from urllib.parse import quote
+
+from gary.cli.status.verdict_output import has_caveat, verdict_word
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.status import Verdict
 
 _KINDS: Final = {
     **dict.fromkeys(("whole", "healthy", "completed", "alive", "succeeded", "moves", "current", "passed"), "good"),
     **dict.fromkeys(("degraded", "failing", "failed", "dead", "down", "late", "damaged", "held"), "bad"),
     **dict.fromkeys(("stays down", "does not fit", "rolled back", "missed", "overdue", "unreachable"), "bad"),
-    **dict.fromkeys(("stopped", "left", "expelled", "replaced", "ends", "withdrawn", "exited"), "off"),
+    **dict.fromkeys(("stopped", "left", "expelled", "replaced", "ends", "withdrawn", "exited", "scheduled"), "off"),
 }
 _SYMBOLS: Final = {"good": "✓", "bad": "✕", "off": "○", "pending": "◆"}
 _ROWS_SHOWN: Final = 20
@@ -42,13 +47,17 @@ def tag(name: str, *children: Node, **attributes: object) -> Element:
 
 
 def plain(node: Node, shown: Callable[[str], str], suggested: Callable[[str], str]) -> object:
-    """Return the JSON form of ``node``. ``shown`` is applied to all text, and ``suggested`` to commands."""
+    """Return the JSON form of ``node``. ``shown`` is applied to all text, and ``suggested`` before that.
+
+    ``suggested`` skips a ``samp``, which is the output of a container.
+    """
     if isinstance(node, Command):
-        line = shown(suggested(node.line))
+        line, suggested = shown(suggested(node.line)), str
         button = tag("button", "Copy", type="button", data_copy=line, aria_label=f"Copy {line}")
         node = tag("span.command", tag("code", line), button)
     if not isinstance(node, Element):
-        return shown(node or "")
+        return shown(suggested(node or ""))
+    suggested = str if node.tag == "samp" else suggested
     children = (plain(child, shown, suggested) for child in node.children if child is not None)
     return [node.tag, dict(node.attributes), *children]
 
@@ -65,6 +74,11 @@ def badge(state: str, text: str = "") -> Element:
     """Return a state as a word and a symbol, so that its color is not needed to read it."""
     kind = kind_of(state)
     return tag(f"span.badge.{kind}", tag("span", _SYMBOLS[kind], aria_hidden="true"), " ", text or state)
+
+
+def verdict_badge(answer: Verdict) -> Element:
+    word = verdict_word(answer)
+    return badge("needs attention", f"{word}, but needs attention") if has_caveat(answer) else badge(word)
 
 
 def meter(fraction: float, text: str) -> Element:
@@ -104,7 +118,7 @@ def lines(texts: Iterable[Node]) -> Element | None:
     return tag("ul", *items) if items else None
 
 
-def actions(rows: Iterable[tuple[str, str]]) -> Element:
+def actions(rows: Iterable[tuple[str, str]]) -> Element | None:
     """Return a list of what one can do, each with its command."""
-    pairs = (tag("div", tag("dt", what), tag("dd", Command(line))) for what, line in rows)
-    return tag("dl.actions", *pairs)
+    pairs = [tag("div", tag("dt", what), tag("dd", Command(line))) for what, line in rows]
+    return tag("dl.actions", *pairs) if pairs else None

@@ -25,6 +25,8 @@ IDLE_S: Final = 5.0
 STALE_S: Final = 3.0
 """An answer is stale if the next one is overdue by this long."""
 FEEDS_MAX: Final = 64
+_ANSWERS: Final = (ErrorCode.NOT_FOUND, ErrorCode.REFUSED, ErrorCode.UNAVAILABLE)
+"""These errors say that the last answer is no longer true. After any other, it is only stale."""
 
 
 class Agents:
@@ -61,12 +63,17 @@ class Agents:
 
 @dataclass(frozen=True, slots=True)
 class Reading:
-    """A feed's last ``value`` with its Unix time, and the ``error`` of its last request."""
+    """A feed's last ``value`` with its Unix time, and the ``error`` of its last request.
+
+    ``hint`` belongs to the error. ``is_unreachable``: the agent answered that it reaches no node that could answer.
+    """
 
     value: Any = None
     at_s: float = 0.0
     error: str = ""
     due_s: float = float("inf")
+    hint: str = ""
+    is_unreachable: bool = False
 
     @property
     def is_stale(self) -> bool:
@@ -120,9 +127,12 @@ class Feeds:
         try:
             value = fetch()
         except GaryError as error:
-            is_gone = isinstance(error, CommandError) and error.code in (ErrorCode.NOT_FOUND, ErrorCode.REFUSED)
-            message = error.message if isinstance(error, CommandError) else str(error)
-            feed.reading = Reading(None if is_gone else last.value, last.at_s, message)
+            if isinstance(error, CommandError) and error.code in _ANSWERS:
+                is_unreachable = error.code is ErrorCode.UNAVAILABLE
+                feed.reading = Reading(error=error.message, hint=error.hint, is_unreachable=is_unreachable)
+            else:
+                message = error.message if isinstance(error, CommandError) else str(error)
+                feed.reading = Reading(last.value, last.at_s, message)
             return PAUSE_S
         took_s = time.monotonic() - started_s
         feed.reading = Reading(value, time.time(), due_s=time.monotonic() + 2 * took_s + STALE_S)

@@ -17,6 +17,7 @@ from gary.cli.status.what_if_facts import (
     memory_notes,
     protection_lines,
 )
+from gary.core.client.what_if.prediction import Outcome
 from gary.core.commands.node_names import listed
 from gary.text.shell_commands import shell_command
 
@@ -63,11 +64,20 @@ def loss_page(data: PageData, kind: str, name: str) -> list[Node]:
     addresses = lines(map(address_line, loss["addresses"]))
     later = lines(protection_lines(loss))
     commands = [("Print this", shell_command("gary what-if {}", [name] if kind == "node" else {"--zone": name}))]
-    if kind == "node":
-        commands += [
-            ("Empty it for maintenance", shell_command("gary drain {}", name)),
-            ("Also move its data", shell_command("gary drain {} --move-data", name)),
-        ]
+    takers = [
+        each["name"] for each in data.nodes if "address" in each and each["status"] == "alive" and not each["drained"]
+    ]
+    outcomes = {row["outcome"] for row in loss["replicas"]}
+    if (
+        kind == "node"
+        and name in takers
+        and takers[1:]
+        and Outcome.DOES_NOT_FIT not in outcomes
+        and data.may_manage_hosts
+    ):
+        commands.append(("Empty it for maintenance", shell_command("gary drain {}", name)))
+        if outcomes & {Outcome.STAYS_DOWN, Outcome.FAILS_OVER}:
+            commands.append(("Also move its data", shell_command("gary drain {} --move-data", name)))
     return [
         note(f"The zone has {listed(loss['nodes'])}.") if kind == "zone" else None,
         table("Replicas", ("Replica", "Outcome", "Detail", "If the loss is permanent"), rows)

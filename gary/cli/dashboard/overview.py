@@ -2,15 +2,31 @@
 
 from __future__ import annotations
 
+from collections import Counter
+from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from gary.cli.application_names import is_application
-from gary.cli.dashboard.elements import Command, Node, actions, badge, link, meter, note, section, table, tag
+from gary.cli.dashboard.elements import (
+    Command,
+    Node,
+    actions,
+    badge,
+    lines,
+    link,
+    meter,
+    note,
+    section,
+    table,
+    tag,
+    verdict_badge,
+)
 from gary.cli.dashboard.page_data import PageData
 from gary.cli.output.sizes import format_size
 from gary.cli.status.problems_output import first_causes, lost_hosts, other_lines
 from gary.cli.status.protection import worst_outcomes
 from gary.cli.status.ps_output import backup_age, client_addresses
+from gary.cli.status.verdict_output import has_caveat, verdict_word
 from gary.cli.status.what_if_facts import unlisted_lines
 from gary.core.commands.node_names import counted, listed
 from gary.protocol import operations as ops
@@ -39,54 +55,66 @@ def overview_page(data: PageData) -> list[Node]:
     rows = [_lost_row(id, names) for id, names in lost.items()]
     rows += [_row(row, outcomes.get(row["name"])) for row in applications]
     empty = note("Nothing is deployed. In a directory with a Compose file, run ", Command("gary deploy"))
+    commands = _commands(data)
+    host_rows: list[list[Node]] = [[name, badge("down"), *[None] * (len(headings) - 2)] for name in data.unseen_names]
+    host_rows += (_host_row(data, node, loads.get(node["node"])) for node in hosts)
     return [
-        _totals(applications, len(lost), hosts),
+        _totals(applications, len(listing["unanswered"]), hosts, len(data.unseen_names)),
         section(
             "Applications",
             table("Applications", _COLUMNS, rows) if rows else None,
             None if rows or unlisted else empty,
             *map(note, unlisted),
         ),
-        section("Hosts", table("Hosts", headings, (_host_row(node, loads.get(node["node"])) for node in hosts))),
-        section(
-            "Commands",
-            actions(
-                [
-                    ("Add or replace a host", "gary setup root@HOST"),
-                    ("Check a host", "gary doctor"),
-                    ("Follow events", "gary events -f"),
-                ]
-            ),
-        ),
+        section("Hosts", table("Hosts", headings, host_rows)),
+        commands and section("Commands", commands),
     ]
 
 
-def _totals(applications: list[SummaryReply], lost_count: int, hosts: list[NodeRow]) -> Node:
-    def tile(good: int, total: int, what: str, others: str, trouble: str = "degraded") -> Node:
-        state = badge("whole", "all fine") if good == total else badge(trouble, f"{total - good} {others}")
-        return tag("div", tag("strong", f"{good} of {total}"), tag("span", what), state)
+def _commands(data: PageData) -> Node:
+    rows = [("Add or replace a host", "gary setup root@HOST")] * data.has_context
+    return actions(
+        rows + [("Check a host", "gary doctor"), ("Follow events", "gary events -f")] * data.may_manage_hosts
+    )
 
-    trouble = "degraded" if lost_count or any(row["state"] == "degraded" for row in applications) else "converging"
-    alive = sum(node["status"] == "alive" for node in hosts)
-    faulty = sum(node["status"] == "alive" and bool(node["problems"]) for node in hosts)
+
+def _totals(applications: list[SummaryReply], unreachable: int, hosts: list[NodeRow], unseen: int) -> Node:
+    """``unreachable``: the number of applications of which nothing is known. ``unseen``: that of such hosts."""
+
+    def tile(good: int, total: int, things: str, quality: str, others: Iterable[tuple[str, int, str]]) -> Node:
+        """``others``: the state, the count and the words for each reason why not all is fine."""
+        badges = [badge(state, f"{count} {words}") for state, count, words in others if count]
+        fine = badge("whole", f"all {quality}") if total and not badges else None
+        return tag(
+            "div", tag("strong", f"{good} of {total}"), tag("span", f"{things} {quality}"), tag("p", *badges, fine)
+        )
+
+    verdicts = Counter(map(_group, applications)) + Counter(unreachable=unreachable)
+    fine = verdicts.pop("whole", 0)
+    missing = Counter[bool]()
+    for row in applications:
+        missing[row["state"] == "degraded"] += row["wanted"] - row["healthy"] - row["exited"]
+    wanted = sum(row["wanted"] for row in applications)
+    unknown = ("unreachable", unreachable, "application unknown" if unreachable == 1 else "applications unknown")
+    replicas = [("degraded", missing[True], "unhealthy"), ("converging", missing[False], "starting"), unknown]
+    alive = [node for node in hosts if node["status"] == "alive"]
+    down, faulty = len(hosts) + unseen - len(alive), sum(bool(node["problems"]) for node in alive)
     return tag(
         "div.totals",
+        tile(fine, fine + verdicts.total(), "applications", "fine", ((word, n, word) for word, n in verdicts.items())),
+        tile(wanted - missing.total(), wanted, "replicas", "healthy", replicas),
         tile(
-            sum(row["state"] == "whole" for row in applications),
-            len(applications) + lost_count,
-            "applications whole",
-            "not whole",
-            trouble,
+            len(alive) - faulty,
+            len(alive) + down,
+            "hosts",
+            "working",
+            [("down", down, "down"), ("down", faulty, "faulty")],
         ),
-        tile(
-            sum(row["healthy"] + row["exited"] for row in applications),
-            sum(row["wanted"] for row in applications),
-            "replicas healthy",
-            "unhealthy" if trouble == "degraded" else "starting",
-            trouble,
-        ),
-        tile(alive - faulty, len(hosts), *(("hosts working", "faulty or down") if faulty else ("hosts alive", "down"))),
     )
+
+
+def _group(row: SummaryReply) -> str:
+    return "with problems" if has_caveat(row) else verdict_word(row)
 
 
 def _attention(row: SummaryReply) -> list[str]:
@@ -94,16 +122,18 @@ def _attention(row: SummaryReply) -> list[str]:
 
 
 def _application_rank(row: SummaryReply) -> tuple[bool, bool, bool]:
-    return row["state"] != "degraded", not _attention(row), row["state"] == "whole"
+    return row["state"] != "degraded", not has_caveat(row), row["state"] == "whole"
 
 
 def _row(row: SummaryReply, outcome: str | None) -> list[Node]:
-    stopped = [f"{counted(row['stopped'], 'service')} stopped"] if row["stopped"] else []
+    stopped = (
+        [f"{counted(row['stopped'], 'service')} stopped"] if row["stopped"] and verdict_word(row) != "stopped" else []
+    )
     healthy = f"{row['healthy']} of {row['wanted']}"
-    attention = "; ".join((*_attention(row), *stopped))
+    attention = lines((*_attention(row), *stopped))
     name = link(row["name"], "app", row["name"])
     protection = outcome, backup_age(row)
-    return [name, badge(row["state"]), healthy, _address(row), *protection, attention, listed(row["members"], 3)]
+    return [name, verdict_badge(row), healthy, _address(row), *protection, attention, listed(row["members"], 3)]
 
 
 def _address(row: SummaryReply) -> Node:
@@ -114,11 +144,11 @@ def _address(row: SummaryReply) -> Node:
 
 
 def _lost_row(id: str, hosts: list[str]) -> list[Node]:
-    attention = tag("span", "It is stored only on hosts that are down. ", Command("gary doctor"))
-    return [f"deployment {id[:8]}", badge("down"), None, None, None, None, attention, listed(hosts, 3)]
+    attention = "It is stored only on hosts that are down."
+    return [f"deployment {id[:8]}", badge("unreachable"), None, None, None, None, attention, listed(hosts, 3)]
 
 
-def _host_row(node: NodeRow, load: HostStats | None) -> list[Node]:
+def _host_row(data: PageData, node: NodeRow, load: HostStats | None) -> list[Node]:
     name, is_live = node["name"], node["status"] in _LIVE
     state = badge("drained" if is_live and node["drained"] else node["status"])
     if problems := node["problems"]:
@@ -134,12 +164,11 @@ def _host_row(node: NodeRow, load: HostStats | None) -> list[Node]:
         used, total = load["disk_bytes"] or 0, load["disk_total_bytes"]
         disk = meter(used / total, f"{format_size(used)} of {format_size(total)}")
     what_if = link("What if?", "what-if", "node", name, aria_label=f"What if {name} dies?") if is_live else None
-    undrain = Command(shell_command("gary undrain {}", name)) if is_live and node["drained"] else None
-    replace = (
-        None
-        if is_live
-        else tag("small", "Once it is reinstalled: ", Command(shell_command("gary setup root@{}", name)))
-    )
+    fix: Node = None
+    if is_live and node["drained"] and data.may_manage_hosts:
+        fix = Command(shell_command("gary undrain {}", name))
+    elif not is_live and data.has_context:
+        fix = tag("small", "Once it is reinstalled: ", Command(shell_command("gary setup root@{}", name)))
     containers = str(node["containers"]) if is_live else None
     zone = node["labels"].get("zone")
-    return [name, tag("span", state, undrain, replace), zone, cpu, memory, disk, containers, what_if]
+    return [name, tag("span", state, fix), zone, cpu, memory, disk, containers, what_if]

@@ -6,8 +6,9 @@ from collections.abc import Callable, Hashable
 from typing import TYPE_CHECKING, TypeVar
 
 from gary.cli.connection.client import Client
-from gary.cli.dashboard.elements import Element, note
+from gary.cli.dashboard.elements import Element, badge, note, tag
 from gary.cli.dashboard.feeds import Agents, Feeds, Reading
+from gary.protocol import operations as ops
 from gary.protocol.operations import Operation
 
 if TYPE_CHECKING:
@@ -29,6 +30,27 @@ class PageData:
         reply: NodesReply | None = self.readings["nodes"].value
         return reply["nodes"] if reply else []
 
+    @property
+    def unseen_names(self) -> list[str]:
+        """The hosts that the agent has not heard of since it started."""
+        reply: NodesReply | None = self.readings["nodes"].value
+        return [node["name"] for node in reply.get("unseen_nodes", ())] if reply else []
+
+    @property
+    def has_context(self) -> bool:
+        """Whether ``gary setup`` would change this cluster. It knows clusters only by their contexts."""
+        return bool(self._agents.current.context)
+
+    @property
+    def may_manage_hosts(self) -> bool:
+        """Whether the user has the agent's own socket. The key socket refuses ``gary doctor``, and may refuse more."""
+        version = self.call(ops.VERSION)
+        return version is not None and not version.get("is_key_socket")
+
+    def time_of(self, *key: Hashable) -> float:
+        """Return the Unix time of an answer."""
+        return self.readings[key].at_s
+
     def fetch(self, key: Hashable, ask: Callable[[Client], T]) -> T | None:
         reading = self.readings[key] = self._feeds.read(key, lambda: self._agents.read(ask))
         value: T | None = reading.value
@@ -40,4 +62,6 @@ class PageData:
 
     def placeholder(self, *key: Hashable) -> Element:
         """Return what to show in place of an answer that has not arrived."""
-        return note(self.readings[key].error or "Loading …")
+        reading = self.readings[key]
+        text = "; ".join(filter(None, (reading.error, reading.hint))) or "Loading …"
+        return tag("p", badge("unreachable"), " ", text) if reading.is_unreachable else note(text)

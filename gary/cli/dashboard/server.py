@@ -40,12 +40,15 @@ _LOOPBACK: Final = re.compile(r"(127\.0\.0\.1|localhost)(:\d{1,5})?")
 
 
 @contextmanager
-def serving(agents: Agents, port: int = 0) -> Iterator[str]:
-    """Serve the dashboard during the block, and yield its URL. Raises ``CommandError`` if the port is not free."""
+def serving(agents: Agents, port: int = 0, with_options: Callable[[str], str] = with_global_options) -> Iterator[str]:
+    """Serve the dashboard during the block, and yield its URL. Raises ``CommandError`` if the port is not free.
+
+    ``with_options`` makes the commands in a text reach the same cluster.
+    """
     feeds, context = Feeds(), contextvars.copy_context()
 
     def suggested(command: str) -> str:
-        return context.copy().run(with_global_options, command)
+        return context.copy().run(with_options, command)
 
     try:
         server = _Server(port, lambda path: render(path, agents, feeds, suggested))

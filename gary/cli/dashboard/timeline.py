@@ -28,8 +28,8 @@ def timeline(spans: Mapping[Slot, Sequence[Span]], now_s: float) -> list[Node]:
     )
     rows = (tag("div", tag("span", slot), _bars(slot, spans[slot], start_s, length_s)) for slot in shown)
     pattern = "%H:%M:%S" if length_s < 43_200 else "%b %d %H:%M"
-    ticks = (datetime.fromtimestamp(start_s + part * length_s).astimezone().strftime(pattern) for part in (0, 0.5))
-    axis = tag("div.axis", tag("span"), tag("span", *(tag("span", text) for text in (*ticks, "now"))))
+    ticks = (datetime.fromtimestamp(start_s + part * length_s).astimezone().strftime(pattern) for part in (0, 0.5, 1))
+    axis = tag("div.axis", tag("span"), tag("span", *(tag("span", text) for text in ticks)))
     hidden = len(spans) - len(shown)
     return [
         tag("div.timeline", *rows, axis),

@@ -165,9 +165,16 @@ def _lose_a_node_on_request(cluster: DemoCluster, view: DemoView) -> Mapping[str
     from gary.cli.connection.client import Client
     from gary.cli.dashboard.feeds import RESPONSE_TIMEOUT_S, Agents
     from gary.cli.dashboard.server import serving
+    from gary.text.shell_commands import shell_command, with_invocation
 
     clients = [Client(agent.client.socket_path, agent.key_file, RESPONSE_TIMEOUT_S) for agent in cluster.agents]
-    with serving(Agents(clients)) as url:
+    agents, key_file = Agents(clients), cluster.agents[0].key_file
+
+    def in_demo(text: str) -> str:
+        socket = agents.current.socket_path
+        return with_invocation(text, shell_command("env GARY_OPERATOR_KEY={} gary --socket {}", key_file, socket))
+
+    with serving(agents, with_options=in_demo) as url:
         view.tell(f"The dashboard is at {url}")
         view.tell(f"Press Enter to kill {cluster.agents[0].name}.")
         sys.stdin.readline()

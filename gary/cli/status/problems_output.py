@@ -38,6 +38,10 @@ def other_titles(answer: Verdict) -> list[str]:
     return [_with_fix(row) if _has_no_section(row) else row.get("title", "") for row in answer["other_problems"]]
 
 
+def other_problem_lines(answer: Verdict) -> list[str]:
+    return [*map(_with_fix, answer["other_problems"])]
+
+
 def _has_no_section(row: ProblemRow) -> bool:
     return row["code"] in (
         ProblemCode.REPLICAS_NOT_SPREAD,
@@ -63,10 +67,9 @@ def replica_warnings(answer: Verdict) -> list[str]:
 
 def other_lines(summary: SummaryReply) -> list[str]:
     """Return a line for each of the first such problems in a row of ``gary ps``."""
-    rows = summary["other_problems"]
-    lines = [_with_fix(row) for row in rows[:_CAUSES_SHOWN]]
+    lines = other_problem_lines(summary)
     more = shell_command("for more problems, see: gary status {}", summary["name"])
-    return lines + [more] * (len(rows) > _CAUSES_SHOWN)
+    return lines[:_CAUSES_SHOWN] + [more] * (len(lines) > _CAUSES_SHOWN)
 
 
 def lost_hosts(listing: PsReply) -> dict[str, list[str]]:

@@ -10,6 +10,7 @@ from gary.cli.deploy.deploy_steps import published_lines, warn_about_networks
 from gary.cli.options import AsJson, OptionalApp, Verbose, client
 from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_json, show
+from gary.model.errors import CommandError
 from gary.protocol import operations as ops
 from gary.text.shell_commands import shell_command
 
@@ -31,7 +32,16 @@ def _page(agent: Client, answer: "StatusReply", *, is_verbose: bool) -> "Rendera
     losses = loss_lines(agent.call, name)
     if is_verbose:
         return status_page(answer, losses)
-    return summary_page(answer, [*url_lines(answer), *published_lines(agent, name, answer)], losses)
+    commands = _possible_commands(agent, name) if "backup" in answer else {}
+    return summary_page(answer, [*url_lines(answer), *published_lines(agent, name, answer)], losses, commands)
+
+
+def _possible_commands(agent: Client, name: str) -> dict[str, str]:
+    """Return the command of each possible action. The status is still worth showing without them."""
+    try:
+        return {row["action"]: row["command"] for row in agent.call(ops.ACTIONS, app=name)["actions"]}
+    except CommandError:
+        return {}
 
 
 @subcommand("gary status shop", "gary status shop --verbose", "gary status --watch")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from rich.console import Group, RenderableType
@@ -28,14 +28,19 @@ if TYPE_CHECKING:
 _LOSSES_SHOWN = 5
 
 
-def summary_page(answer: StatusReply, addresses: Sequence[str], losses: Sequence[str]) -> RenderableType:
-    """``addresses``: where clients reach the application. ``losses``: what the loss of each node would do."""
+def summary_page(
+    answer: StatusReply, addresses: Sequence[str], losses: Sequence[str], commands: Mapping[str, str]
+) -> RenderableType:
+    """``addresses``: where clients reach the application. ``losses``: what the loss of each node would do.
+
+    ``commands``: the command of each action that is possible.
+    """
     if len(losses) > _LOSSES_SHOWN:
         losses = [*losses[: _LOSSES_SHOWN - 1], "for more, see: gary what-if"]
     parts: list[RenderableType] = [_heading(answer), *map(indented, addresses), "", _services_table(answer)]
     has_lost_one = any(row["state"] == "held" for row in answer["slots"])
     parts += section(f"If {'another' if has_lost_one else 'a'} node is lost", losses)
-    if lines := list(_backup_and_drill_lines(answer)):
+    if lines := list(_backup_and_drill_lines(answer, commands)):
         parts += ["", *map(Paragraph, lines)]
     parts += schedule_parts(answer, with_runs=False)
     parts += activity_sections(answer)
@@ -93,18 +98,19 @@ def _copies_by_service(answer: StatusReply) -> dict[str, str]:
     return {name: listed(sorted(each)) or "none" for name, each in nodes.items()}
 
 
-def _backup_and_drill_lines(answer: StatusReply) -> Iterator[str]:
-    name, backup = answer["name"], answer.get("backup")
+def _backup_and_drill_lines(answer: StatusReply, commands: Mapping[str, str]) -> Iterator[str]:
+    backup = answer.get("backup")
     if answer.get("drill_of"):
         yield from drill_lines(answer)
         return
     if backup:
-        yield last_backup_line(answer)
+        yield last_backup_line(answer, commands.get("backup"))
     elif answer["data"] or answer.get("replication"):
         yield "Last backup: none; to make backups, add x-gary.backup to the Compose file"
     yield from (f"Last drill {line}" for line in drill_lines(answer))
     if backup and backup["last"] and not answer.get("drills"):
-        yield f"Last drill: none; to test the backup, run: {shell_command('gary drill {} --backup', name)}"
+        command = commands.get("drill_backup")
+        yield "Last drill: none" + (f"; to test the backup, run: {command}" if command else "")
 
 
 def _missing_members(answer: StatusReply) -> list[str]:

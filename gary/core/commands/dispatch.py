@@ -26,7 +26,7 @@ _DEPLOYMENT_ID = Field("deployment", text(512))
 _ALWAYS_LOADED = (ops.VERSION, ops.CONTENT_HOLDINGS)
 """Failover must not wait for an import, and an agent that cannot load code must still tell its version."""
 _NEED_NEWEST_DOCUMENT = (ops.SCALE, ops.RESTART, ops.STOP, ops.START, ops.ROLLBACK, ops.RUN, ops.RESOLVE_RUN)
-_NEED_ALL_MEMBERS = (
+NEED_ALL_MEMBERS = (
     *_NEED_NEWEST_DOCUMENT,
     *(ops.RESOLVE, ops.DEPLOY, ops.REMOVE, ops.REBALANCE, ops.MOVE, ops.RELEASE, ops.PROMOTE),
     *(ops.BACKUP, ops.RESTORE, ops.RESTORE_SNAPSHOT, ops.DRILL),
@@ -82,7 +82,7 @@ class Commands:
         command = replace(command, arguments=arguments)
         if deployment is not None and operation in _NEED_NEWEST_DOCUMENT:
             await wait_for_sync(self._node, deployment)
-        if self._node.cluster.refused and operation in _NEED_ALL_MEMBERS:
+        if self._node.cluster.refused and operation in NEED_ALL_MEMBERS:
             named = self._node.deployments.get(self._node.enrolment.id_of(deployment_name(arguments)))
             if (changed := deployment or named) is not None:
                 check_no_member_is_refused(self._node, changed)

@@ -450,6 +450,7 @@ class Deployment:
             self._stop_order.report_exits(now)
         if self.state is not state:  # A one-off container may have got its addresses.
             self.local_slots.one_offs.advance(self.state, now, wake_up)
+        self._losses.consider(self.state, view)
         self._problems.consider(self.id, self.state, view, wake_up)
         self.departure.consider(view, containers, now, wake_up)
 

@@ -14,7 +14,7 @@ from gary.model.roles import Role
 from gary.protocol.operations import OPERATIONS
 from tests.simulations.support import app, asked, cluster_of, long, replace_with_release, settled, soak
 
-_VIEW = "backups endpoints events history logs moves placement promises replication snapshots stats status"
+_VIEW = "actions backups endpoints events history logs moves placement promises replication snapshots stats status"
 _DEPLOY = f"""
     {_VIEW} backup cancel_move container_ticket deploy end_run move network rebalance resolve resolve_run restart
     left_edits rollback run scale secret start start_run stop
@@ -64,6 +64,7 @@ PERMITTED = {
 }
 ROLES = [str(role) for role in Role]
 AFTER_0_17 = {
+    "actions",
     "check_needs",
     "earlier_images",
     "inspect_upload",

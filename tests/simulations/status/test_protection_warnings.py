@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from types import SimpleNamespace
 
 import pytest
 
@@ -13,6 +12,7 @@ from gary.cli.dashboard.overview import overview_page
 from gary.cli.status.protection import removal_warnings
 from gary.spec import Partition
 from simulations.cluster import Cluster
+from tests.gary.cli.dashboard.simulated import page_data
 from tests.simulations.notifications.test_notifications import Phone
 from tests.simulations.replicated import Replicated, database
 from tests.simulations.replication.test_replication_commands import it as it
@@ -27,14 +27,6 @@ services:
   web: {image: img, volumes: ["data:/data"], x-gary: {replicate: true, partition: hold}}
 volumes: {data: {}}
 """
-
-
-def page_data(cluster):
-    """Return a ``PageData`` that asks the simulated cluster at once."""
-    host = cluster.live()[0]
-    agent = SimpleNamespace(call=caller(cluster, host), stream=lambda *_, **__: ())
-    nodes = cluster.answer(host, "nodes")["nodes"]
-    return SimpleNamespace(call=agent.call, fetch=lambda _, ask: ask(agent), nodes=nodes)
 
 
 @pytest.mark.parametrize("command", ["drain", "leave"])
@@ -65,7 +57,7 @@ def test_the_dashboard_lists_an_application_that_only_a_down_host_stores():
     cluster.kill(cluster.hosts[1])
     cluster.run(20.0)
     totals, applications, *_ = map(str, overview_page(page_data(cluster)))
-    assert "1 not whole" in totals
+    assert "1 unreachable" in totals
     assert all(text in applications for text in (id[:8], "only on hosts that are down", "n1"))
     assert not any(text in applications for text in ("Nothing is deployed", "no response"))
 

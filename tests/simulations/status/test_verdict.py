@@ -16,7 +16,7 @@ from tests.simulations.support import cluster_of, is_whole, settled
 def first_lines(cluster):
     """Return what the two forms of ``gary status`` and of ``gary ps`` say first about ``shop``."""
     status, listing = (cluster.answer(cluster.hosts[0], name, {"app": "shop"}) for name in ("status", "ps"))
-    pages = (summary_page(status, (), ()), status_page(status))
+    pages = (summary_page(status, (), (), {}), status_page(status))
     rows = (shown(table)[-1] for table in (overview_table(listing, {}), ps_table(listing)))
     return [" ".join(words) for words in (*(shown(page)[0] for page in pages), *rows)]
 

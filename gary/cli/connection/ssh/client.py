@@ -45,6 +45,10 @@ class RemoteClient(Client):
         self._connecting = threading.Lock()
 
     @property
+    def context(self) -> str:
+        return self._context
+
+    @property
     def socket_path(self) -> Path:
         with self._connecting:
             if self._tunnel is None:

@@ -7,6 +7,7 @@ const TIMEOUT_MS = 4000;
 const SVG_TAGS = new Set(["svg", "rect", "text", "title"]);
 
 const main = document.querySelector("main");
+const followedTops = new WeakMap();
 let request = new AbortController();
 let timer;
 let afterLoading = null;
@@ -58,10 +59,22 @@ function patch(element, node) {
     if (element.getAttribute(name) !== value) element.setAttribute(name, value);
   }
   const isConsole = attributes.class === "console";
-  const isAtEnd = isConsole && element.scrollTop + element.clientHeight >= element.scrollHeight - 4;
   // New lines push old ones out, so a console stands still while the user has scrolled up.
-  if (!isConsole || isAtEnd) patchChildren(element, children);
-  if (isAtEnd) element.scrollTop = element.scrollHeight;
+  if (isConsole && isScrolledUp(element)) {
+    element.setAttribute("data-paused", "");
+    return;
+  }
+  patchChildren(element, children);
+  if (isConsole) {
+    element.scrollTop = element.scrollHeight;
+    followedTops.set(element, element.scrollTop);
+  }
+}
+
+// A narrower window also moves the end out of sight, but not the position up.
+function isScrolledUp(element) {
+  const isAtEnd = element.scrollTop + element.clientHeight >= element.scrollHeight - 4;
+  return !isAtEnd && element.scrollTop < followedTops.get(element);
 }
 
 function setText(id, text) {

@@ -44,14 +44,19 @@ async def logs(here: CommandedNode, command: Command[LogsItem], deployment: Depl
     if command["previous"]:
         return await previous_logs.of_all(here, command, deployment)
     selection = resolved_selection(here, command, deployment)
-    kept = (each for each in deployment.state.promises if each.state is not PromiseState.WITHDRAWN or each.old_run)
     if is_one_off_name(selection.service) and selection.service not in deployment.state.services:
         await nodes_with(here, deployment, selection.service)
-    elif not any(promise.node in here.cluster.alive and selection.includes(promise.slot) for promise in kept):
+    elif not any(map(selection.includes, slots_with_logs(here, deployment.state))):
         status = shell_command("gary status {}", deployment.name)
         hint = f"see '{status}'; for the logs of containers that have failed, add --previous"
         raise CommandError(ErrorCode.NOT_FOUND, "cannot read logs: no matching replica is running", hint)
     return await _LogSession(here, command, deployment.id, selection).run(is_everywhere=True)
+
+
+def slots_with_logs(here: CommandedNode, state: State) -> set[Slot]:
+    """Return the slots that have a container on a live node, running or stopped."""
+    kept = (each for each in state.promises if each.state is not PromiseState.WITHDRAWN or each.old_run)
+    return {each.slot for each in kept if each.node in here.cluster.alive}
 
 
 async def local_logs(here: CommandedNode, command: Command[LogsItem], deployment: Deployment) -> LogsReply:

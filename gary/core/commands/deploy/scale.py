@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from gary import spec as specs
@@ -12,9 +13,10 @@ from gary.core.commands.deploy.needs_check import check_needs
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.volumes.mounts.path_search import PathSearchResult
 from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.volumes.data_places import stored_data
 from gary.model.errors import CommandError, ErrorCode
-from gary.spec import SpecError
+from gary.spec import Spec, SpecError
 from gary.spec.replica_data import divided_data_faults
 from gary.spec.replication_faults import with_groups
 from gary.spec.stops import started
@@ -27,10 +29,22 @@ if TYPE_CHECKING:
 async def scale(here: CommandedNode, command: Command, deployment: Deployment) -> DeployReply:
     """As in a deploy, a service that gets several replicas leaves its group."""
     state = deployment.state
+    spec = checked_scale(state, command["services"])
+    if any(service.group for service in state.services.values()):
+        spec, _ = _grouped(here, state, spec, PathSearchResult(), set())
+    await check_needs(here, state, spec)
+    if deployment.state.effective != state.effective:
+        message = f"cannot scale {state.name}: the deployment changed while the hosts were checked"
+        raise CommandError(ErrorCode.CONFLICT, message, "nothing was changed; try again")
+    return await change(here, deployment, spec, command)
+
+
+def checked_scale(state: State, counts: Mapping[str, int]) -> Spec:
+    """Return the spec with these numbers of replicas, and without groups. Raises ``CommandError``."""
     assert state.spec is not None
     ungrouped = {name: "" for name, service in state.services.items() if service.group}
     try:
-        spec = specs.scaled(with_groups(state.spec, ungrouped), command["services"])
+        spec = specs.scaled(with_groups(state.spec, ungrouped), counts)
     except SpecError as error:
         raise CommandError(ErrorCode.BAD_REQUEST, str(error), "'gary status' lists the services") from error
     before = started(state.spec, state.services)
@@ -38,10 +52,4 @@ async def scale(here: CommandedNode, command: Command, deployment: Deployment) -
         raise CommandError(
             ErrorCode.REFUSED, f"cannot scale {state.name}: {fault.reason}", f"{fault.hint}; then deploy"
         )
-    if ungrouped:
-        spec, _ = _grouped(here, state, spec, PathSearchResult(), set())
-    await check_needs(here, state, spec)
-    if deployment.state.effective != state.effective:
-        message = f"cannot scale {state.name}: the deployment changed while the hosts were checked"
-        raise CommandError(ErrorCode.CONFLICT, message, "nothing was changed; try again")
-    return await change(here, deployment, spec, command)
+    return spec

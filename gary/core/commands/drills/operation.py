@@ -59,11 +59,17 @@ async def _forward(here: CommandedNode, command: Command[JobStep], original: Dep
         raise CommandError(ErrorCode.UNAVAILABLE, message, hint) from error
 
 
+def name_users(here: CommandedNode, application: str) -> set[NodeId]:
+    """Return the nodes that store a deployment with the name of the application's drill."""
+    id = here.enrolment.id_of(drill_name(application))
+    return {here.node} if id in here.deployments else set(here.cluster.responsible(id)) - {here.node}
+
+
 async def _wait_for_name(here: CommandedNode, application: str) -> None:
     """Raise ``CommandError`` if the instance's name stays in use. The last drill may have ended a moment ago."""
     name, began_at = drill_name(application), here.clock.now
     id = here.enrolment.id_of(name)
-    while nodes := {here.node} if id in here.deployments else set(here.cluster.responsible(id)) - {here.node}:
+    while nodes := name_users(here, application):
         is_removed = id in here.deployments and held(here, id) is None
         if here.clock.now >= began_at + (REMOVAL_WAIT_S if is_removed else ADVERTISEMENT_WAIT_S):
             where = listed(sorted(map(here.cluster.display_name, nodes)))

@@ -64,6 +64,14 @@ def read_until(process, pattern):
     raise AssertionError(f"no {pattern!r} in {lines}")
 
 
+def run_pasted(line, scratch):
+    """Run a line in a shell in which a plain ``gary`` reaches no agent."""
+    path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+    variables = {**os.environ, "PATH": path, "GARY_SOCKET": f"{scratch}/none.sock"}
+    done = subprocess.run(["sh", "-c", line], env=variables, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, (line, done.stderr)
+
+
 def test_the_demo_shows_a_host_dying_and_the_page_continues_through_the_next_one(browser):
     with (
         tempfile.TemporaryDirectory(prefix="g-") as scratch,
@@ -90,9 +98,21 @@ def test_the_demo_shows_a_host_dying_and_the_page_continues_through_the_next_one
         browser.wait_for("4 of 5", ".totals")
         assert browser.text("[aria-label=Hosts] tbody tr").split()[:3] == ["node-1", "✕", "dead"]
 
+        browser.driver.get(f"{url}#/app/demo")
+        browser.wait_for("stop demo", ".command code")
+        offered = browser.text(".command code").splitlines()
+        assert [line.split()[5] for line in offered if "rebalance" not in line] == ["logs", "scale", "restart", "stop"]
+        for line in offered:
+            run_pasted(line.removesuffix(" -f"), scratch)
+        browser.wait_for("○ stopped", "main > p")
+        browser.wait_until(lambda: "scale" not in browser.text(".command code"))
+        run_pasted(next(line for line in browser.text(".command code").splitlines() if "start" in line), scratch)
+        browser.wait_for("5 of 5", "[aria-label='Services of demo']")
+
         demo.communicate("\n", timeout=60)
         assert (demo.returncode, list(Path(scratch).iterdir())) == (0, [])
         browser.wait_for("Stale: 'gary dashboard' does not answer", "[role=alert]")
+        assert "✓" not in browser.text("main")
 
 
 class Single:
@@ -200,6 +220,27 @@ def test_the_keyboard_reaches_an_application_and_copies_a_command_that_works(sin
     browser.emulate(360)
     assert browser.driver.execute_script("return document.documentElement.scrollWidth") <= 360
     browser.emulate(1200)
+
+
+@pytest.mark.soak
+def test_the_logs_follow_their_end_unless_the_user_scrolls_up(single, browser):
+    script = "n=0; while true; do n=$((n+1)); echo line $n of a replica that has much to say; sleep 0.1; done"
+    chatty = Service("web", runtime=RuntimeName.PROCESS, command=("sh", "-c", script), replicas=6)
+    single.agent.client.call(ops.DEPLOY, spec=to_json(Spec("chat", (chatty,))))
+    browser.driver.get(f"{single.url}#/app/chat")
+    logs = "div[aria-label=Logs]"
+
+    def newest(slot="web/1"):
+        return max(map(int, re.findall(rf"{slot} line (\d+)", browser.text(logs))), default=0)
+
+    browser.wait_until(lambda: min(newest(), newest("web/6")) > 60)
+    browser.emulate(360)
+    seen = newest()
+    browser.wait_until(lambda: newest() > seen + 20)
+    browser.emulate(1200)
+    browser.driver.execute_script("document.querySelector(arguments[0]).scrollTop = 0", logs)
+    browser.wait_for("line", f"{logs}[data-paused]")
+    single.agent.client.call(ops.REMOVE, app="chat")
 
 
 def test_data_is_marked_stale_while_the_agent_is_down_and_its_events_survive(single, browser):

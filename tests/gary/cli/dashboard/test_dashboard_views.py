@@ -8,13 +8,14 @@ import pytest
 
 from gary.cli.connection.client import Client
 from gary.cli.dashboard import feeds
-from gary.cli.dashboard.application import application_page
-from gary.cli.dashboard.elements import note, plain
+from gary.cli.dashboard.application import application_page, newest_lines
+from gary.cli.dashboard.elements import note, plain, tag
 from gary.cli.dashboard.overview import overview_page
 from gary.cli.dashboard.pages import render
 from gary.compose import load
 from gary.model.errors import CommandError, ErrorCode
 from gary.spec import Constraint
+from gary.text.shell_commands import with_invocation
 from tests.benchmarks.measuring import wait_until
 from tests.gary.cli.nodes.samples import a_node
 from tests.gary.cli.support import a_listing, a_summary
@@ -52,6 +53,27 @@ def test_a_page_names_the_field_that_a_response_lacks(agent, commands, operator_
         shown.close()
 
 
+@pytest.mark.parametrize("is_dated", [True, False])
+def test_the_logs_have_the_newest_lines_of_every_replica(is_dated):
+    """Dated lines are from hosts whose clocks differ by more than the lines' ages."""
+    items = [
+        {"slot": f"web/{index}", "node_name": "a", "stream": "stdout", "line": str(number)}
+        | ({"timestamp": f"{index}:{number:02}"} if is_dated else {})
+        for index in range(8)
+        for number in range(50)
+    ]
+    shown = newest_lines(items)
+    assert [item["line"] for item in shown if item["slot"] == "web/0"] == [*map(str, range(25, 50))]
+    assert len(shown) == 200
+    assert is_dated or [item["line"] for item in shown[-8:]] == ["49"] * 8
+
+
+def test_advice_gets_the_options_of_the_dashboard_but_a_log_line_does_not():
+    node = tag("p", "run: gary ps", tag("samp", "run: gary ps"))
+    shown = plain(node, str, lambda text: with_invocation(text, "gary --socket s"))
+    assert shown == ["p", {}, "run: gary --socket s ps", ["samp", {}, "run: gary ps"]]
+
+
 def pages(cluster, host):
     """Return the overview and the page of ``shop`` as JSON."""
 
@@ -63,6 +85,9 @@ def pages(cluster, host):
         call=lambda operation, **given: call(operation, **given) if operation.name in ("ps", "status") else None,
         fetch=lambda key, ask: ask(SimpleNamespace(call=call)) if key == ("outcomes",) else None,
         placeholder=lambda *key: note(),
+        unseen_names=[],
+        has_context=False,
+        may_manage_hosts=True,
     )
     both = overview_page(data), application_page(data, "shop", "")
     return [json.dumps([plain(node, str, str) for node in page if node]) for page in both]

@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import threading
 from dataclasses import replace
-from types import SimpleNamespace
 
 import pytest
 
 from gary.cli.connection.client import Client
 from gary.cli.dashboard import losses
 from gary.cli.dashboard.application import application_page
-from gary.cli.dashboard.elements import Element
 from gary.cli.deploy.deploy_wait import STALL_TIMEOUT_S, wait_until_converged
 from gary.cli.deploy.plan_output import change_lines
 from gary.cli.deploy.progress_output import address_lines
@@ -29,6 +27,7 @@ from gary.core.host.host_policy import Policy
 from gary.protocol import operations as ops
 from gary.spec import Constraint, Mode, Partition, Port, Service, Spec, to_json
 from simulations.cluster import Cluster
+from tests.gary.cli.dashboard.simulated import page_data, text_of
 from tests.simulations.networks.test_network_operation import shown
 from tests.simulations.replicated import VOLUME, database
 from tests.simulations.support import settled
@@ -82,14 +81,7 @@ class Shop(Client):
 
     def page(self, build, *arguments):
         """Return the text of a page of the dashboard."""
-        data = SimpleNamespace(call=self.call, fetch=lambda key, ask: ask(self))
-        return " ".join(word for part in build(data, *arguments) for word in words(part))
-
-
-def words(node):
-    if isinstance(node, Element):
-        return [word for child in node.children for word in words(child)]
-    return node.split() if isinstance(node, str) else []
+        return text_of(build(page_data(self.cluster, self.cluster.live()[-1]), *arguments))
 
 
 def text(renderable):

@@ -28,25 +28,30 @@ async def candidates(here: CommandedNode, original: Deployment, *, from_backup: 
     In order of importance, a member has copies of the most groups, is known to have the host paths that the services
     read, has the memory, and serves the least data.
     """
-    copies = dict.fromkeys(_readers(original), 0) if from_backup else await _count_copies(here, original)
+    copies = await able_hosts(here, original, from_backup=from_backup)
     memory, state = await measure_memory(here, original), original.state
-    obstacles = {node: _obstacle(here, state, node) for node in sorted(copies)}
     needed_bytes = memory.needed_bytes(state.services.values())
     ranks = {
         node: (
-            -copies[node],
+            -count,
             -len(_read_paths(state, node)),
             memory.available.get(node, 0) < needed_bytes,
             len(data_on(state, node)),
         )
-        for node, obstacle in obstacles.items()
-        if not obstacle
+        for node, count in copies.items()
     }
-    if not ranks:
+    return [node for node, rank in ranks.items() if rank == min(ranks.values())]
+
+
+async def able_hosts(here: CommandedNode, original: Deployment, *, from_backup: bool) -> dict[NodeId, int]:
+    """Return the members that can run a drill, at least one, with their numbers of copies. Raises ``CommandError``."""
+    copies = dict.fromkeys(_readers(original), 0) if from_backup else await _count_copies(here, original)
+    obstacles = {node: _obstacle(here, original.state, node) for node in sorted(copies)}
+    if all(obstacles.values()):
         reasons = "; ".join(f"{here.cluster.display_name(node)} {reason}" for node, reason in obstacles.items())
         message = f"no host that can read the data of {original.name} can run a drill: {reasons}"
         raise CommandError(ErrorCode.REFUSED, message, "'gary nodes' and 'gary doctor' show more")
-    return [node for node, rank in ranks.items() if rank == min(ranks.values())]
+    return {node: copies[node] for node, obstacle in obstacles.items() if not obstacle}
 
 
 def _read_paths(state: State, node: NodeId) -> set[str]:
