@@ -109,7 +109,7 @@ def check_links(policy: Policy, service: Service, own: MountDirs | None = None, 
             exposing = (target for target in targets if _file_ids([Path(target)]) & sockets)
             resolved = replace(resolved, sockets=(*policy.sockets, *exposing))
         if reason := resolved.objection(HostUse(paths=targets)):
-            raise StartRefused(f"{reason}: the bind mount {path} resolves to that path")
+            raise StartRefused(f"the bind mount {path} resolves to a forbidden path: {reason}")
 
 
 def _sockets_and_parents(policy: Policy) -> set[tuple[int, int]]:

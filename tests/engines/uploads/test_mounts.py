@@ -122,7 +122,7 @@ def test_a_node_runs_only_allowed_and_supported_services_and_reports_why(shared_
 
     def shows_all_reasons() -> bool:
         status = str(host.agent.ask("/v1/deployments/mixed"))
-        return all(reason in status for reason in (*reasons, "out resolves to that path")) and bool(host.running())
+        return all(reason in status for reason in (*reasons, "out resolves to a forbidden")) and bool(host.running())
 
     shared_hosts.eventually(shows_all_reasons, WITHIN_S, "each reason is in the status")
     assert [container.slot for container in host.running()] == ["fine/1"]
