@@ -71,7 +71,7 @@ def test_pre_start_hooks_prepare_the_volume_in_order_while_their_service_is_stop
     hosts.deploy(host, shop("echo changed >> /data/log"))
     (running,) = host.running()
     lines = host.docker("exec", running.id, "cat", "/data/log").split()
-    assert lines == ["first", "second", "web", "stopped", "changed", "web"]
+    assert lines == ["first", "second", "web", "stopped", "first", "changed", "web"]
 
 
 @pytest.mark.soak
