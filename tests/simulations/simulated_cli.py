@@ -30,13 +30,13 @@ class _SimulatedClient(Client):
         self._operator = cluster.operator(host, wait_s=130.0)
 
 
-def run_gary(cluster: Cluster, host: Host, *arguments: str) -> tuple[int, str]:
-    """Return the command's exit code and standard output."""
+def run_gary(cluster: Cluster, host: Host, *arguments: str, errors: io.StringIO | None = None) -> tuple[int, str]:
+    """Return the command's exit code and standard output. Its standard error goes to ``errors``."""
     with (
         patch.object(AgentChoice, "open", return_value=_SimulatedClient(cluster, host)),
         _in_simulated_time(cluster),
         contextlib.redirect_stdout(output := io.StringIO()),
-        contextlib.redirect_stderr(io.StringIO()),
+        contextlib.redirect_stderr(errors or io.StringIO()),
     ):
         return app(list(arguments), standalone_mode=False) or 0, output.getvalue()
 

@@ -32,12 +32,16 @@ def plain(line: object) -> str:
     return printable(_COLOUR.sub("", str(line)).expandtabs())
 
 
-def heading(failure: FailureRow) -> str:
-    """Return the line that introduces a failed container's logs: the replica, the node, the time and the reason."""
+def heading(failure: FailureRow, told: Iterable[str] = ()) -> str:
+    """Return the line that introduces a failed container's logs: the replica, the node, the time and the reason.
+
+    The reason is left out if it is part of one that was already ``told``.
+    """
+    reason = "" if any(failure["reason"] in each for each in told) else f": {describe(failure['reason'])}"
     generation = f" (generation {failure['generation']})" if "generation" in failure else ""
     when = f" at {datetime.fromtimestamp(at):%Y-%m-%d %H:%M:%S}" if 0 < (at := failure["at"]) < 2**35 else ""
     verb = "ended" if is_one_off(failure["slot"]) else "failed"
-    return f"{failure['slot']}{generation} {verb} on {failure['node_name']}{when}: {describe(failure['reason'])}"
+    return f"{failure['slot']}{generation} {verb} on {failure['node_name']}{when}{reason}"
 
 
 def lines(failure: FailureLogs) -> Iterator[FailureLine]:
@@ -107,16 +111,18 @@ def evidence(client: Client, app: str, status: StatusReply) -> list[str]:
     report = []
     for failure in _one_per_service(status["failures"])[:SERVICES_SHOWN]:
         service, _, index = failure["slot"].partition("/")
+        told = [row["reason"] for row in status["slots"] if row["slot"] == failure["slot"]]
+        told += [row["reason"] for row in status["updates"] if row["service"] == service]
         try:
             items = list(
                 client.stream(ops.LOGS, app=app, service=service, index=index, tail=LINES_SHOWN, previous=True)
             )
         except (CommandError, AgentUnreachable) as error:
-            report += [heading(failure), f"  cannot get the container's logs: {error.message}"]
+            report += [heading(failure, told), f"  cannot get the container's logs: {error.message}"]
             continue
         stored = next((item for item in items if "lines" in item and item["node_name"] == failure["node_name"]), None)
         shown = _check_lines(failure, {}) if stored is None else lines(stored)
-        report += [heading(stored or failure), *(f"  | {text(line)}" for line in shown)]
+        report += [heading(stored or failure, told), *(f"  | {text(line)}" for line in shown)]
         if stored is not None and not stored["lines"]:
             report.append("  The container wrote no logs.")
         else:

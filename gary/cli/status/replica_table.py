@@ -21,6 +21,7 @@ REASON_LENGTH_MAX = 36
 """A reason with more characters is printed once below the table instead of in the REASON column."""
 ALIKE_SHOWN = 3
 _UNASSIGNED_SHOWN = 5
+_PRESENT = ("healthy", "running", "completed", "scheduled")
 
 
 def slots_table(answer: StatusReply, rows_max: int | None = None) -> RenderableType:
@@ -94,6 +95,18 @@ def problem_lines(answer: StatusReply) -> list[str]:
     return lines + [
         f"{count} more replicas of {name} are not assigned to a node" for name, count in answer["unlisted"].items()
     ]
+
+
+def missing_and_noted(answer: StatusReply) -> tuple[StatusReply, StatusReply]:
+    """Return ``answer`` with only the replicas that are missing, and with the others that have a reason to show."""
+    listed_slots = {row["slot"] for row in answer["missing"]}
+
+    def is_present(row: SlotRow) -> bool:
+        return row["slot"] not in listed_slots and _displayed(row)["state"] in _PRESENT
+
+    noted = [row for row in answer["slots"] if is_present(row) and _displayed(row)["reason"]]
+    missing = [row for row in answer["slots"] if not is_present(row)]
+    return {**answer, "slots": missing}, {**answer, "slots": noted, "missing": [], "unlisted": {}}
 
 
 def displayed_slots(answer: StatusReply) -> list[SlotRow]:

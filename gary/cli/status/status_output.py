@@ -22,10 +22,11 @@ from gary.cli.output.styles import BAD, PENDING, indented, styled_state
 from gary.cli.output.tables import TextTable
 from gary.cli.replication.replication_output import replication_section
 from gary.cli.status.problems_output import causes_with_fixes, other_titles
-from gary.cli.status.replica_table import problem_lines, service_health, slots_table
+from gary.cli.status.replica_table import missing_and_noted, problem_lines, service_health, slots_table
 from gary.cli.status.schedules_output import schedule_parts
 from gary.cli.status.verdict_output import styled_verdict
 from gary.cli.volumes.move_output import slots_of, step_line
+from gary.core.commands.node_names import listed
 from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
@@ -80,13 +81,23 @@ def activity_sections(answer: StatusReply) -> list[RenderableType]:
 
 
 def trouble_sections(answer: StatusReply) -> list[RenderableType]:
+    missing, with_notes = missing_and_noted(answer)
     return [
+        *section("Nodes that are down", _down_nodes(answer), PENDING),
         *section("Waiting for an upgrade", _upgrade_waits(answer), PENDING),
         *section("Updates", rolling_update_status.lines(answer), PENDING),
-        *section("Missing", [*problem_lines(answer), *map(replication_line, under_replicated(answer))], BAD),
+        *section("Notes", problem_lines(with_notes), PENDING),
+        *section("Missing", [*problem_lines(missing), *map(replication_line, under_replicated(answer))], BAD),
         *section("Constraint violations", _violations(answer), PENDING),
         *section("Health check output", failed_container_logs.failing_checks(answer), BAD),
     ]
+
+
+def _down_nodes(answer: StatusReply) -> list[str]:
+    """Name the nodes that are down and that no problem names, as after a failover that has left nothing to repair."""
+    named = {row["node_name"] for row in (*answer["problems"], *answer["other_problems"])}
+    names = [name for name in answer.get("down_nodes", ()) if name not in named]
+    return [f"{listed(names)}; see 'gary doctor'"] if names else []
 
 
 def _violations(answer: StatusReply) -> list[str]:

@@ -398,6 +398,8 @@ class StatusReply(DocumentStatus, Verdict, StatusOfBackups, StatusOfDrills, Stat
     one_offs: list[OneOffRow]
     grants: list[GrantRow]
     violations: list[ViolationRow]
+    # The nodes that are down, and that stored the deployment or may have
+    down_nodes: NotRequired[list[str]]
 
 
 # gary promises

@@ -112,7 +112,15 @@ async def status(here: CommandedNode, command: Command, deployment: Deployment) 
         ],
         "grants": [grant_row(here, key, state.operators[key]) for key in sorted(state.operators)],
         "violations": violation_rows(here, deployment),
+        "down_nodes": sorted(map(names, _down_nodes(here, deployment))),
     }
+
+
+def _down_nodes(here: CommandedNode, deployment: Deployment) -> list[NodeId]:
+    """The document soon forgets a member that is down, but its last advertisement still has the deployment."""
+    advertised = {node: here.swim.advertisement(node) for node in here.cluster.away()}
+    down = [node for node, last in advertised.items() if last is None or deployment.id in last.names]
+    return down and sorted(set(down) - here.losses.find_replaced() - {*here.enrolment.former})
 
 
 async def promises(here: CommandedNode, command: Command, deployment: Deployment) -> PromisesReply:

@@ -49,7 +49,7 @@ def test_a_failed_deploy_rewords_reasons_but_not_the_logs_of_containers(
     }
     lines = gary(agent, "scale", "shop", "web=1", "--timeout", "0").stderr.splitlines()
     assert f"  web/1 failing on node-a: {describe(STORED)}" in lines
-    assert f"web/1 failed on node-a: {describe(STORED)}" in lines
+    assert "web/1 failed on node-a" in lines
     assert [line for line in lines if STORED in line] == [f"  | {STORED}"]
 
 
