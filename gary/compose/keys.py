@@ -762,7 +762,10 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "delay": Supported("The time to wait between groups of replicas; default 0s."),
         "failure_action": Supported("`pause` (default), `continue` or `rollback`."),
         "max_failure_ratio": Supported("The fraction of replicas that may fail before the update fails; default 0."),
-        "monitor": Supported("How long each new container is monitored for failure; default 0s."),
+        "monitor": Supported(
+            "How long each new container must stay healthy before the next replica is updated. By default, only the "
+            "first one is watched, for 5s. `0s` turns that off."
+        ),
         "order": Supported("`stop-first` (default) or `start-first`."),
     },
     ROLLBACK_CONFIG: {

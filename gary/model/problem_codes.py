@@ -21,6 +21,7 @@ class ProblemCode(StrEnum):
     NODE_TOO_OLD = "node_too_old"
     OUT_OF_MEMORY = "out_of_memory"
     DISK_SATURATED = "disk_saturated"
+    CRASH_LOOP = "crash_loop"
     REPLICA_FAILING = "replica_failing"
     REPLICA_NOT_HEALTHY = "replica_not_healthy"
     REPLICA_UNPLACED = "replica_unplaced"

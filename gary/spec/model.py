@@ -236,12 +236,16 @@ class FailureAction(StrEnum):
     ROLLBACK = "rollback"
 
 
+NO_MONITOR_S = 0.001
+"""The ``monitor_s`` of ``monitor: 0s``. Every release has stored 0 for a file without that key."""
+
+
 @dataclass(frozen=True, slots=True)
 class Update:
     """The settings of a rolling update or rollback.
 
     - ``delay_s``: the wait between groups of replicas.
-    - ``monitor_s``: how long each new container is monitored for failure.
+    - ``monitor_s``: how long each new container is monitored for failure; 0 for the default.
     - ``failure_ratio_max``: the fraction of containers that may fail before the update fails.
     """
 

@@ -7,6 +7,8 @@ from typing import Any
 from tests.engines.engines import IMAGE
 
 SLEEP = ("sleep", "1000000")
+UNWATCHED = {"monitor": "0s"}
+"""An ``update_config`` that saves the 5 s for which each update would watch its first replica."""
 
 
 def application(
@@ -26,11 +28,11 @@ def application(
     placement: dict[str, Any] = {"constraints": list(constraints)} if constraints else {}
     if per_node_max:
         placement["max_replicas_per_node"] = per_node_max
-    deploy: dict[str, Any] = {"replicas": replicas}
+    deploy: dict[str, Any] = {"replicas": replicas, "update_config": dict(UNWATCHED)}
     if placement:
         deploy["placement"] = placement
     if parallelism:
-        deploy["update_config"] = {"parallelism": parallelism}
+        deploy["update_config"]["parallelism"] = parallelism
     service: dict[str, Any] = {
         "image": image,
         "command": list(command),

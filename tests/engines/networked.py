@@ -8,6 +8,7 @@ from ipaddress import IPv4Interface, IPv4Network
 from pathlib import Path
 from typing import Any
 
+from tests.engines.applications import UNWATCHED
 from tests.engines.engines import IMAGE, EngineError
 from tests.engines.hosts import Cluster, Host
 
@@ -27,7 +28,7 @@ def service(host: Host, *command: str, image: str = IMAGE) -> dict[str, Any]:
 
 def anywhere(*command: str, image: str = IMAGE, constraints: tuple[str, ...] = (), replicas: int = 1) -> dict[str, Any]:
     """Return a service whose containers run on any hosts that satisfy the constraints."""
-    deploy = {"replicas": replicas, "placement": {"constraints": list(constraints)}}
+    deploy = {"replicas": replicas, "placement": {"constraints": list(constraints)}, "update_config": dict(UNWATCHED)}
     return {"image": image, "command": list(command), "stop_signal": "SIGKILL", "deploy": deploy}
 
 

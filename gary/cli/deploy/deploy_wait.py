@@ -6,6 +6,7 @@ displays it.
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable, Sequence
 from enum import StrEnum
@@ -44,6 +45,8 @@ This is longer than one round of finding nodes for replicas, and short enough fo
 """
 AGENT_DOWN_TIMEOUT_S = 5.0
 """How long the CLI keeps polling an unreachable agent. A restarted agent responds within this time."""
+EVIDENCE_S = 1.0
+"""After a crash, the deploy waits this long for the host to save the container's logs."""
 
 _PAUSE_SHARE = 0.03
 """The length of a pause as a share of the time waited so far."""
@@ -57,6 +60,7 @@ class Progress(StrEnum):
     STUCK = "stuck"
     LATE = "late"
     JOB_FAILED = "job failed"
+    CRASHED = "crashed"
     REPLACED = "replaced"
 
 
@@ -72,6 +76,7 @@ class DeployWatch:
         self._generation = generation
         self._deadline = now + timeout_s
         self._snapshot: object = None
+        self._crashed_at = math.inf
         self.unchanged_since = now
 
     def judge(self, status: StatusReply | None, now: float) -> Progress:
@@ -85,6 +90,10 @@ class DeployWatch:
             return Progress.REPLACED
         if status is not None and self.is_awaited(status) and _jobs(status, "failed"):
             return Progress.JOB_FAILED
+        if status is not None and self.is_awaited(status) and rolling_update_status.crashed(status):
+            self._crashed_at = min(self._crashed_at, now)
+            if now >= self._crashed_at + EVIDENCE_S:
+                return Progress.CRASHED
         snapshot = None if status is None else _snapshot(status)
         if snapshot != self._snapshot or (status is not None and not _is_settled(status)):
             self._snapshot, self.unchanged_since = snapshot, now
@@ -303,6 +312,8 @@ def _not_converged_message(
     why = f"nothing has changed for {STALL_TIMEOUT_S:.0f} s" if is_stuck else f"timed out after {waited_s:.0f} s"
     if progress is Progress.JOB_FAILED:
         why = f"job {_jobs(status, 'failed')[0]['slot']} failed"
+    if progress is Progress.CRASHED:
+        why = f"the new version of {rolling_update_status.crashed(status)[0]} has crashed"
     causes = (*causes_with_fixes(status), *rolling_update_status.lines(status), *problem_lines(status))
     details = [f"  {line}" for line in causes]
     unreplicated = (group for group in status.get("replication", ()) if not group["is_replicated"])

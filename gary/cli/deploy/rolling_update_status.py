@@ -31,6 +31,11 @@ def are_in_progress(status: StatusReply) -> bool:
     return any(update["under_way"] for update in status["updates"])
 
 
+def crashed(status: StatusReply) -> list[str]:
+    """Return the services whose update a crash has paused."""
+    return [each["service"] for each in status["updates"] if each["state"] == "paused" and each.get("has_crashed")]
+
+
 def was_rolled_back(status: StatusReply, stamp: str | None) -> bool:
     """Whether the deploy identified by ``stamp`` failed and was rolled back."""
     return bool(stamp) and status["rolled_back_from"] == stamp

@@ -32,6 +32,8 @@ FAILOVER_S = LOST_S + TURN_S
 """A failover is told after its cause, the loss of a host, which another node may report."""
 ROLLBACK_S = 5.0
 """The alert about a failed update waits this long, so that it can tell of the rollback."""
+CRASH_LOOP_S = 5.0
+"""Three crashes have already taken their time."""
 
 
 def of_document(here: NotifyingNode, deployment: Deployment) -> Iterator[Alert]:
@@ -113,15 +115,18 @@ def _degraded(here: NotifyingNode, id: DeploymentId, state: State, problem: Prob
     node, host = problem.node, here.cluster.display_name(problem.node)
     cause, detail = f"{problem.code} {node}", f"On {host}, {problem.cause}" if node else problem.cause
     patience_s = PLANNED_S * is_under_maintenance(here, node)
+    patience_s = max(LASTING_S, patience_s)
     match problem.code:
+        case ProblemCode.CRASH_LOOP:
+            cause, patience_s = problem.code, CRASH_LOOP_S
         case ProblemCode.NODE_NOT_RESPONDING:
-            detail, patience_s = f"It waits for {host}, which is down.", patience_for(here, node)
+            detail, patience_s = f"It waits for {host}, which is down.", max(LASTING_S, patience_for(here, node))
         case ProblemCode.REPLICA_FAILING:  # It stays one problem while the replica is tried on other hosts.
             cause = problem.code
         case ProblemCode.REPLICA_UNPLACED:
             cause, detail = problem.item, f"No host can run {problem.item}."
     title = f"{state.name} is degraded"
-    yield Alert(Subject(Kind.DEGRADED, id), title, detail, _status(state), max(LASTING_S, patience_s), cause)
+    yield Alert(Subject(Kind.DEGRADED, id), title, detail, _status(state), patience_s, cause)
 
 
 def _failed(id: DeploymentId, problem: Problem) -> Iterator[Alert]:

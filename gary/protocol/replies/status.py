@@ -216,12 +216,14 @@ class UpdateRow(TypedDict):
     """``state`` is ``updating``, ``paused``, ``failed``, ``rolling back`` or ``rolled back``.
 
     ``under_way`` is true if the update continues automatically, even if no replica changes for a long time.
+    ``has_crashed`` is present if a crash of a new container has failed the update.
     """
 
     service: str
     state: str
     reason: str
     under_way: bool
+    has_crashed: NotRequired[bool]
 
 
 class IngressRow(ServicePort):

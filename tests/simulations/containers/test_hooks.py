@@ -1,5 +1,7 @@
 """A ``pre_start`` hook never runs beside a service whose data it shares."""
 
+import math
+
 import pytest
 
 from gary.compose import load
@@ -12,7 +14,7 @@ services:
   web:
     image: web
     volumes: {volumes}
-    deploy: {{replicas: {replicas}}}
+    deploy: {{{deploy}}}
     x-gary: {settings}
     pre_start: [image: prepare, image: "migrate:{migration}"]
 volumes: {{data: }}
@@ -20,15 +22,16 @@ volumes: {{data: }}
 
 
 class Shop:
-    def __init__(self, volumes="[data:/data]", replicas=1, settings="{}"):
+    def __init__(self, volumes="[data:/data]", deploy="replicas: 1", settings="{}"):
         self.cluster = cluster_of(3, 1, has_private_networks=True)
-        self.keys = {"volumes": volumes, "replicas": replicas, "settings": settings}
-        self.overlaps = False
+        self.keys = {"volumes": volumes, "deploy": deploy, "settings": settings}
+        self.overlaps, self.fewest = False, math.inf
         for host in self.cluster.hosts:
             for image, code in (("prepare", 0), ("migrate:1", 0), ("migrate:2", 0), ("migrate:bad", 1)):
                 host.engine.behave(image, Behaviour(ends_after_s=3.0, exit_code=code))
         self.deploy("1")
         assert self.becomes_whole()
+        self.fewest = math.inf
 
     def deploy(self, migration):
         spec = load(None, {}, text=FILE.format(migration=migration, **self.keys))
@@ -36,8 +39,12 @@ class Shop:
 
     def becomes_whole(self):
         def look():
-            services = {slot.partition("/")[0] for slot in self.cluster.running()}
-            self.overlaps |= "web" in services and len(services) > 1
+            running = self.cluster.running()
+            services = {slot.partition("/")[0] for slot in running}
+            hosts = [host for slot, hosts in running.items() if slot.startswith("web/") for host in hosts]
+            others = {host for slot, hosts in running.items() if not slot.startswith("web/") for host in hosts}
+            self.overlaps |= not others.isdisjoint(hosts) if "data" in self.keys["volumes"] else bool(hosts and others)
+            self.fewest = min(self.fewest, len(hosts))
             return services == {"web"} and is_whole(self.cluster, self.cluster.live()[0])
 
         return self.cluster.run_until(look, 60.0)
@@ -45,7 +52,11 @@ class Shop:
 
 @pytest.mark.parametrize(
     "keys",
-    [{}, {"replicas": 2, "settings": "{share_data: true}"}, {"settings": "{replicate: true, partition: failover}"}],
+    [
+        {},
+        {"deploy": "replicas: 2", "settings": "{share_data: true}"},
+        {"settings": "{replicate: true, partition: failover}"},
+    ],
     ids=["one", "several", "replicated"],
 )
 def test_a_service_with_data_is_stopped_while_its_changed_hook_runs(keys):
@@ -55,6 +66,22 @@ def test_a_service_with_data_is_stopped_while_its_changed_hook_runs(keys):
     assert shop.becomes_whole()
     assert shop.cluster.started().keys().isdisjoint(before)
     assert not shop.overlaps
+
+
+def test_a_global_service_is_updated_with_its_hooks_on_one_host_after_another():
+    shop = Shop(deploy="mode: global")
+    before = shop.cluster.started()
+    shop.deploy("2")
+    assert shop.becomes_whole()
+    assert shop.cluster.started().keys().isdisjoint(before)
+    assert (shop.fewest, shop.overlaps) == (2, False)
+
+
+def test_a_restart_runs_no_hook_and_so_keeps_one_replica_up():
+    shop = Shop(deploy="replicas: 2", settings="{share_data: true}")
+    shop.cluster.answer(shop.cluster.live()[0], "restart", {"app": "shop"})
+    assert shop.becomes_whole()
+    assert shop.fewest == 1
 
 
 def test_a_service_without_data_serves_while_its_changed_hook_runs():

@@ -207,7 +207,8 @@ def test_an_update_proceeds_as_far_as_its_failure_settings_allow(
     update = replace(update, order=order)
     shop.begin(web("old", update, 4))
     shop.deploy(web("bad", update, 4), run_s=90.0)
-    assert (len(shop.tried("bad")), shop.update_states(), shop.verdict()) == (tried, [state], Progress.STUCK)
+    verdict = Progress.CRASHED if state == "paused" else Progress.STUCK
+    assert (len(shop.tried("bad")), shop.update_states(), shop.verdict()) == (tried, [state], verdict)
     assert shop.images().count("old") == (4 if order is Order.START_FIRST else 4 - tried)
     shop.deploy(web("old", update, 4), run_s=20.0)
     assert shop.is_at_rest()
@@ -234,11 +235,11 @@ def test_a_version_that_never_becomes_healthy_is_rolled_back_and_a_redeploy_retr
 @pytest.mark.parametrize(("monitor_s", "image"), [(10.0, "frail"), (30.0, "old")])
 def test_an_exit_triggers_a_rollback_only_during_the_monitor_period(shop: Shop, monitor_s: float, image: str) -> None:
     update = replace(WITH_ROLLBACK, monitor_s=monitor_s)
-    shop.begin(web("old", update, 2))
-    shop.deploy(web("frail", update, 2), run_s=8.0)
-    assert (shop.images(), shop.verdict()) == (["frail"] * 2, Progress.GOING_ON)
+    shop.begin(web("old", update))
+    shop.deploy(web("frail", update), run_s=8.0)
+    assert (shop.images(), shop.verdict()) == (["frail"], Progress.GOING_ON)
     shop.cluster.run(22.0)
-    assert shop.images() == [image] * 2
+    assert shop.images() == [image]
 
 
 def test_a_rollback_follows_the_rollback_config(shop: Shop) -> None:
@@ -246,7 +247,7 @@ def test_a_rollback_follows_the_rollback_config(shop: Shop) -> None:
     shop.deploy(
         web("new", replace(WITH_ROLLBACK, monitor_s=60.0), 3, rollback=Update(delay_s=20.0), rollback_parallelism=2)
     )
-    shop.cluster.run(20.0)
+    shop.cluster.run(150.0)
     host, request, _ = min(shop.running("web"), key=lambda replica: replica[1].index)
     now = shop.cluster.clock.now
     host.engine.crash(

@@ -17,7 +17,7 @@ from gary.core.deployments.status.problems import is_completed_and_unassigned
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.model.identity import Slot, service_of
 from gary.model.reasons import ReasonCode, exit_code_of
-from gary.spec import Mode, RestartCondition
+from gary.spec import Mode
 
 if TYPE_CHECKING:
     from gary.protocol.replies.status import JobProgress
@@ -51,9 +51,9 @@ def exited(state: State, situation: Iterable[SlotAssignment]) -> list[Slot]:
 
 
 def hint(state: State, promise: Promise) -> str:
-    """Return advice for a container that keeps exiting with code 0. Empty unless the policy always restarts it."""
+    """Return advice for a container that keeps exiting with code 0. Empty if the service is meant to finish."""
     service = state.service(promise.slot)
-    if service is None or service.restart.condition is not RestartCondition.ANY:
+    if service is None or service.name in names(state):
         return ""
     mode = "global-job" if service.mode is Mode.GLOBAL else "replicated-job"
     return f"to run the container only once, set 'mode: {mode}' under 'deploy'; a server must stay in the foreground"

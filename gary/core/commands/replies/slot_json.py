@@ -100,6 +100,13 @@ def _promise_row(state: State, promise: Promise, names: Naming, reports: Mapping
     container = reported_container(promise.slot, promise.node, reports)
     node_report = reports.get(promise.node, {})
     reason = promise.reason or node_report.get("reasons", {}).get(promise.slot, "")
+    shown, code = PromiseState.STARTING if promise.reason_code is ReasonCode.STARTED else promise.state, code_of(reason)
+    if shown is PromiseState.HEALTHY and code in (ReasonCode.EXITED, ReasonCode.UNHEALTHY):
+        # One crash does not change the promise.
+        if container is not None and container["state"] == ContainerState.RUNNING.value:
+            reason = f"restarted after {reason}"
+        else:
+            shown = PromiseState.STARTING
     reason = node_report.get("restoring", {}).get(promise.slot) or reason
     restarts = node_report.get("restarts", {}).get(promise.slot, 0)
     keeps_exiting = exit_code_of(reason) == 0 and (restarts > 1 or promise.state is PromiseState.FAILING)
@@ -108,7 +115,7 @@ def _promise_row(state: State, promise: Promise, names: Naming, reports: Mapping
     return {
         "slot": promise.slot,
         "service": service_of(promise.slot),
-        "state": (PromiseState.STARTING if promise.reason_code is ReasonCode.STARTED else promise.state).value,
+        "state": shown.value,
         "node": promise.node,
         "node_name": names(promise.node),
         "generation": state.number(promise.generation),

@@ -94,7 +94,8 @@ def _update(state: State, view: ClusterView, service: Service) -> UpdateRow:
             reason += "; cannot roll back automatically: use 'gary rollback'"
     else:
         phase = "failed" if failed and not is_under_way else "updating"
-    return {"service": service.name, "state": phase, "reason": reason, "under_way": is_under_way}
+    row: UpdateRow = {"service": service.name, "state": phase, "reason": reason, "under_way": is_under_way}
+    return {**row, "has_crashed": True} if any(status.has_crashed for status in failed) else row
 
 
 def _has_update_in_progress(state: State, view: ClusterView, service: Service) -> bool:

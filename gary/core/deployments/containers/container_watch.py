@@ -12,7 +12,7 @@ from gary.core.deployments.containers.reconciler import (
     may_have_been_shut_down,
     promised_container,
 )
-from gary.core.deployments.containers.restart_backoff import RestartState, observe, reset, settles_at_s
+from gary.core.deployments.containers.restart_backoff import RestartState, has_crashed, observe, reset, settles_at_s
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.fact_values import REASON_LENGTH_MAX
 from gary.core.deployments.documents.promises import Promise
@@ -21,6 +21,7 @@ from gary.core.deployments.jobs.job_timeouts import timeout_of, with_timeout
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.updates.choose_settings import is_job, restart_policy, wanted_fingerprint
+from gary.core.deployments.updates.update_verdict import without_early_finish
 from gary.core.deployments.volumes.home_nodes import works_with_data
 from gary.model.identity import DeploymentId, Slot, service_of
 from gary.runtime.base import Container, ContainerState
@@ -76,7 +77,13 @@ class ContainerWatch:
                 seen = with_timeout(known, seen, container, limit_s, self._node.clock, wake_up, was_unwatched=unwatched)
             if state.groups and _is_unfinished_job(state, promise):
                 seen = self._follow_job(promise.slot, container, seen)
+            if seen.completed and state.versions.is_current(promise):
+                seen = without_early_finish(state, promise, seen)
             if seen != restart_state:
+                if container is not None and self._has_crashed(state, promise, known, seen, container):
+                    self._slots.crashes.count(
+                        state, promise.slot, container.labels.fingerprint, known, seen.reason, now
+                    )
                 self._restart_states[promise.slot] = seen
             if seen.running and (settled_at := settles_at_s(seen, once_healthy=promise.once_healthy)) > now:
                 wake_up.by(settled_at)
@@ -91,9 +98,19 @@ class ContainerWatch:
         self._slots.updater.retain(state, own_slots, is_on_disk=not self._sync.unwritten)
         self._outages.observe_engines(state)
         own = state.promises_of(self._node.node)
+        self._slots.crashes.retain(state, own)
         self._node.failures.observe(
             self._id, [failure for p in own for failure in self._failed_containers(state, p, containers)]
         )
+
+    def _has_crashed(
+        self, state: State, promise: Promise, known: RestartState, seen: RestartState, container: Container
+    ) -> bool:
+        """A job's failures are left to its restart policy, and a shutdown is not the program's fault."""
+        is_stopped = self._operations.was_stopped(container) or self._node.advertising.is_shutting_down
+        service = state.versions.promised(promise)
+        is_server = service is not None and state.spec is not None and not is_job(state.spec, service)
+        return has_crashed(known, seen, container) and is_server and not is_stopped
 
     def _observe_manual_stops(self, state: State, containers: Containers) -> set[Slot]:
         """Return the slots whose containers were stopped by hand, and reset their restart counters."""

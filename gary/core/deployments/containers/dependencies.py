@@ -2,6 +2,7 @@
 
 A replica's old version normally keeps running until its dependencies are met. ``pre_start`` hooks that share its data
 are the exception. As in Compose, the old version stops first, then the hooks run, and then the new version starts.
+A global service does that on one host after another.
 """
 
 from __future__ import annotations
@@ -15,11 +16,12 @@ from gary.core.deployments.scheduling.assignment import assignment_of, current_s
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.view_cache import cached_per_view
 from gary.core.deployments.volumes.home_nodes import slots_on_same_host
-from gary.model.identity import Slot, service_of
+from gary.model.identity import Slot, index_of, service_of
 from gary.model.reasons import ReasonCode, waiting_for
 from gary.runtime.base import ContainerState
-from gary.spec import Condition, Dependency
+from gary.spec import Condition, Dependency, Mode, Service
 from gary.spec.hooks import exclusive_hook, owner_of
+from gary.spec.host_data import is_network_volume
 
 _HAS_STARTED = (ReasonCode.STARTED, ReasonCode.EXITED, ReasonCode.UNHEALTHY)
 _CONDITION_TEXTS = {
@@ -37,7 +39,30 @@ def awaited(state: State, view: ClusterView, slot: Slot, ignored: str = "") -> s
     service = state.service(slot)
     if service is None or not service.depends_on or service.name in state.updates.rolled_back:
         return ""
-    return next((reason for name, reason in _all_unmet(state, view, service.name).items() if name != ignored), "")
+    return next((reason for name, reason in _unmet_for(state, view, slot).items() if name != ignored), "")
+
+
+def _unmet_for(state: State, view: ClusterView, slot: Slot) -> dict[str, str]:
+    """Return why ``slot`` waits for each service. On a host's own data, it waits only for the hooks of that host."""
+    service = state.services[service_of(slot)]
+    found, owner = _all_unmet(state, view, service.name), state.services.get(owner_of(service.name), service)
+    if not found or not _has_hooks_per_host(owner):
+        return found
+    hooks = (each for each in service.depends_on if each.service in found and owner_of(each.service) == owner.name)
+    own = {each.service: _unmet(state, view, each, f"{each.service}/{index_of(slot)}") for each in hooks}
+    return {name: reason for name, reason in (found | own).items() if reason}
+
+
+def _has_hooks_per_host(service: Service) -> bool:
+    """Whether each replica has its own data and its own hooks. Other hosts may see a volume that is not plain."""
+    is_plain = not any(is_network_volume(mount) or mount.driver for mount in service.mounts)
+    return service.mode is Mode.GLOBAL and exclusive_hook(service) != "" and is_plain
+
+
+def blocks_hook(state: State, view: ClusterView, service: Service) -> bool:
+    """Whether a hook has yet to run on data that the service's replicas share, so that all must stop at once."""
+    hook = exclusive_hook(service)
+    return hook != "" and not _has_hooks_per_host(service) and hook in _all_unmet(state, view, service.name)
 
 
 @cached_per_view
@@ -66,7 +91,7 @@ def awaited_before_start(state: State, view: ClusterView, own: Promise) -> str:
     reason = "" if has_been_healthy(state, own) else awaited(state, view, own.slot)
     service = state.service(own.slot)
     if not reason and service is not None and (hook := exclusive_hook(service)):
-        return _all_unmet(state, view, service.name).get(hook, "")
+        return _unmet_for(state, view, own.slot).get(hook, "")
     return reason
 
 

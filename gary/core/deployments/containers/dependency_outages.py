@@ -10,7 +10,7 @@ says so, for the user and for the next agent. A job, an exit with code 0 and a s
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from enum import IntEnum
 
@@ -27,7 +27,7 @@ from gary.core.deployments.scheduling.assignment import assignment_of, current_s
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.view_cache import cached_per_view
 from gary.core.deployments.updates.choose_settings import is_job
-from gary.model.identity import Slot, service_of
+from gary.model.identity import Generation, Slot, service_of
 from gary.model.reasons import AWAITS_DEPENDENCIES, ReasonCode, awaits_dependencies
 from gary.runtime.base import Container, ContainerState
 from gary.spec import Condition, Dependency, Partition
@@ -73,6 +73,9 @@ class DependencyOutages:
         self._restart_states = restart_states
         self._was_stopped = was_stopped
         self._clients: dict[Slot, _Client] = {}
+        self._ready_at: dict[Slot, dict[Dependency, float]] = {}
+        """When each dependency of a slot that was down during ``_generation`` became ready; infinite until then."""
+        self._generation: Generation | None = None
 
     def awaited(self, state: State, view: ClusterView, own: Promise) -> str:
         """Return which returning dependency the slot's container waits for; empty if it may start."""
@@ -89,9 +92,15 @@ class DependencyOutages:
         """Whether a dependency of the slot is down, so that its failures say nothing about this host."""
         return slot in self._clients and self._clients[slot].returned_at == math.inf
 
+    def was_unready(self, slot: Slot, since_s: float) -> bool:
+        """Whether a dependency of the slot may have refused it at some time after ``since_s``."""
+        return any(since_s < at_s for at_s in self._ready_at.get(slot, {}).values())
+
     def observe(self, state: State, view: ClusterView, containers: Containers, now: float, wake_up: WakeUp) -> None:
         """End the waits that are over, and change the restart states of servers that an outage has made fail."""
         before, self._clients = self._clients, {}
+        ready_at = self._ready_at if self._generation == state.effective else {}
+        self._ready_at, self._generation = {}, state.effective
         for own in state.promises_of(view.node):
             service = state.service(own.slot)
             if service is None or state.spec is None or service.schedule:
@@ -109,6 +118,7 @@ class DependencyOutages:
                 wake_up.by(client.wait_until)
             if is_job(state.spec, service):
                 continue
+            self._ready_at[own.slot] = _readiness(state, view, service.name, ready_at.get(own.slot, {}), now)
             if _has_outage(state, view, service.name, client):
                 client.returned_at = math.inf
             elif client.returned_at == math.inf:
@@ -145,6 +155,20 @@ class DependencyOutages:
             client.failed_at = None
         else:
             wake_up.by(_retry_at(client))
+
+
+def _readiness(
+    state: State, view: ClusterView, name: str, before: Mapping[Dependency, float], now: float
+) -> dict[Dependency, float]:
+    """Return when each dependency of the service that has been down became ready. ``before``: the last result."""
+    found = dict(before)
+    for each in _servers_needed(state, view, name):
+        if _best_replica(state, view, each.service)[0] is not _Stage.UP:
+            found[each] = math.inf
+        elif before.get(each) == math.inf:
+            is_checked = each.condition is Condition.HEALTHY or state.services[each.service].healthcheck is not None
+            found[each] = now if is_checked else now + RECOVERY_S
+    return found
 
 
 def _has_failed_in_outage(client: _Client, now: float) -> bool:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from gary.core.deployments.backups.restores import RESTORING, waiting_slots
 from gary.core.deployments.containers.admission import SlotAdmission
 from gary.core.deployments.containers.container_operations import ContainerOperations
+from gary.core.deployments.containers.crash_counter import CrashCounter
 from gary.core.deployments.containers.dependency_outages import DependencyOutages
 from gary.core.deployments.containers.freezing import Freezer
 from gary.core.deployments.containers.kept_containers import STOPPED_FOR_BACKUP, KeptContainers
@@ -66,10 +67,11 @@ class LocalSlots:
         """The steps of a take-over from Docker Compose, while this node performs one."""
         self.operations = ContainerOperations(id, here)
         self.dependencies = DependencyOutages(self.restart_states, self.operations.was_stopped)
+        self.crashes = CrashCounter(here, self.dependencies)
         self.facts = FactSource(id, here, sync, renumbering, view, self)
         self.schedules = ScheduledSlots(id, here, sync, self.operations, self.restart_states)
         self.updater = SlotUpdater(
-            id, here, self.facts, self.operations, self.restart_states, self.schedules.is_running
+            id, here, self.facts, self.operations, self.restart_states, self.crashes, self.schedules.is_running
         )
         self.outages = Outages(here, lambda: sync.is_synced_with_all)
         self.manual_stops = ManualStops(id, here, self.operations)

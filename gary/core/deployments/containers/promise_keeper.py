@@ -144,6 +144,8 @@ class PromiseKeeper:
                 if promise.slot not in self._slots.uncopied:
                     record_terminal_status(state, promise, stated, restart_state, draft)
             self._updater.record_status(state, view, promise, stated, containers, draft, now, wake_up)
+            run = self._restart_states.get(promise.slot)
+            self._slots.crashes.record(state, view, stated, run, draft, now, wake_up)
 
     def _may_begin_run(self, state: State, view: ClusterView, promise: Promise, stated: Promise) -> bool:
         """Whether the container of a scheduled job could start now. ``stated`` is the new version of ``promise``."""
@@ -205,6 +207,9 @@ class PromiseKeeper:
             self._restart_states.pop(promise.slot, None)
             return replace(promise, generation=state.effective, state=PromiseState.STARTING, yielding=False, reason="")
         if previous := self._updater.undo_move(state, view, promise.slot):
+            return previous
+        may_fall_back = state.trials and down_since is None and promise.slot not in self._manual_stops
+        if may_fall_back and (previous := self._updater.fall_back(state, promise, containers)):
             return previous
         is_held = cannot_update(state, view, promise) or promise.slot in self._manual_stops
         update = None if is_held else self._updater.advance(state, view, promise, containers, now, wake_up)

@@ -128,6 +128,12 @@ def observe(
     return exited
 
 
+def has_crashed(before: RestartState, after: RestartState, container: Container | None) -> bool:
+    """Whether ``observe`` has just counted an exit or a failed health check of ``container`` as a failure."""
+    is_counted = after.counted != before.counted and after.reason != ""
+    return is_counted and container is not None and not container.is_stopped_by_hand
+
+
 def reset(container: Container | None) -> RestartState:
     """Return a fresh restart state that restarts at once and does not count the last exit of ``container``."""
     return RestartState() if container is None or container.is_paused else RestartState(counted=run_id(container))

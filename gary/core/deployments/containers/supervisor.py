@@ -170,7 +170,7 @@ class SlotSupervisor:
         now: float,
         wake_up: WakeUp,
     ) -> list[Container]:
-        """Return the containers that are due to stop, but must keep running because they may still get traffic."""
+        """Return the containers that are due to stop, but must keep running because they may get traffic."""
         surplus = [
             container
             for slot, present in containers.items()
@@ -179,7 +179,8 @@ class SlotSupervisor:
         ]
         unsignalled = {container.labels.slot for container in surplus} - self._operations.busy
         self._updater.postpone_slow_stops(unsignalled, now, wake_up)
-        return self._drains.draining(state, view, surplus, now, wake_up)
+        draining = self._drains.draining(state, view, surplus, now, wake_up)
+        return draining + [c for c in surplus if c.labels.slot not in unwanted and self._updater.stands_by(state, c)]
 
     def _stop_outdated_attachments(self, state: State, wanted: Mapping[Slot, Wanted], containers: Containers) -> None:
         """Stop containers that have lost their IP address, or use the network of a container that has restarted."""

@@ -38,6 +38,7 @@ network. The facts are decoded into a ``state.State``.
   adjustments/<node>/<service>/<setting> see ``adjustment_records``; only by <node>
   numbers/<node>/<instance>              see ``generation_numbers``; only by <node>
   endings/<node>/<slot>                  the slot's container has exited permanently; only by <node>
+  crashes/<node>/<slot>                  see ``crash_records``; only by <node>
   runs/<node>/<slot>                     see ``run_records``; only by <node>
   holds/<node>/<address>                 see ``address_holds``; only by <node>
   trials/<node>/<slot>                   the status of the slot's update; only by <node>
@@ -57,6 +58,7 @@ from collections.abc import Iterator, Mapping
 from crdt import Replica
 from gary.core.deployments.backups import backup_records
 from gary.core.deployments.backups.lineage_records import decode_lineage
+from gary.core.deployments.containers.crash_records import decode_crash_loop
 from gary.core.deployments.documents.decoded_facts import DecodedFacts
 from gary.core.deployments.documents.document_entries import (
     ADDRESSES,
@@ -66,6 +68,7 @@ from gary.core.deployments.documents.document_entries import (
     BREAKS,
     CALLING,
     CARRIED,
+    CRASHES,
     DRILLS,
     EARLY,
     ENDINGS,
@@ -285,6 +288,7 @@ class Document:
             endings=registers(ENDINGS, read_terminal_status),
             runs=registers(RUNS, lambda key, raw: decode_runs(key, unpack(raw))),
             holds=registers(HOLDS, lambda key, raw: decode_hold(key, unpack(raw))),
+            crash_records=registers(CRASHES, lambda key, raw: decode_crash_loop(key, unpack(raw))),
             trials=registers(TRIALS, read_update_status),
             rollbacks=registers(ROLLBACKS, read_rollback),
             ranges=registers(RANGES, read_range),

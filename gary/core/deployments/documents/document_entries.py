@@ -36,6 +36,7 @@ and every reader passes them on, even if it does not know the kind:
   meta/endings/<node>/<slot>       the slot's container on <node> has exited permanently
   meta/runs/<node>/<slot>          the last runs of a scheduled job on <node>
   meta/holds/<node>/<address>      whether <node> holds a floating address
+  meta/crashes/<node>/<slot>       the slot's last crash loop on <node>
   meta/trials/<node>/<slot>        the status of the slot's update on <node>
   meta/rollbacks/<node>/<service>  <node> decided to roll back the service
   meta/history/<node>/<generation> who made a generation of <node>, and what it changed
@@ -88,6 +89,7 @@ ADDRESSES = "addresses"
 ADJUSTMENTS = "adjustments"
 ADOPTIONS = "adoptions"
 BACKUPS = "backups"
+CRASHES = "crashes"
 DRILLS = "drills"
 EARLY = "early"
 ENDINGS = "endings"

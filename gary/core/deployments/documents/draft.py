@@ -9,6 +9,7 @@ from gary import spec as specs
 from gary.core.deployments.backups import backup_records
 from gary.core.deployments.backups.backup_records import BackupRecord, RestoreRecord
 from gary.core.deployments.backups.lineage_records import Lineage, encode_lineage
+from gary.core.deployments.containers.crash_records import CrashLoop, encode_crash_loop
 from gary.core.deployments.containers.exit_records import TerminalStatus
 from gary.core.deployments.documents.document_entries import (
     ADDRESSES,
@@ -19,6 +20,7 @@ from gary.core.deployments.documents.document_entries import (
     BREAKS,
     CALLING,
     CARRIED,
+    CRASHES,
     DRILLS,
     EARLY,
     ENDINGS,
@@ -343,8 +345,12 @@ class Draft:
         """Record the status of a slot's update on this node."""
         assert status.node == self._node
         generations = map(str, (status.generation, status.replaces, status.before))
-        fields = [*generations, status.stage, status.reason[:REASON_LENGTH_MAX]]
+        fields = [*generations, status.stage, status.reason[:REASON_LENGTH_MAX], status.has_crashed, status.is_server]
         self._writes[TRIALS, f"{status.node}/{status.slot}"] = pack(fields)
+
+    def record_crash_loop(self, loop: CrashLoop) -> None:
+        assert loop.node == self._node
+        self._writes[CRASHES, f"{loop.node}/{loop.slot}"] = pack(encode_crash_loop(loop))
 
     def roll_back(self, rollback: Rollback) -> None:
         assert rollback.node == self._node

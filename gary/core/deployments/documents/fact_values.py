@@ -277,10 +277,18 @@ def read_terminal_status(key: str, raw: bytes) -> TerminalStatus:
 
 def read_update_status(key: str, raw: bytes) -> UpdateStatus:
     node, _, slot = key.partition("/")
-    generation, replaces, before, stage, reason, *_ = unpack(raw)
+    generation, replaces, before, stage, reason, *more = unpack(raw)
+    marks = (each is True for each in more[:2])
     generation, replaces, before = (Generation.parse(str(text)) for text in (generation, replaces, before))
     return UpdateStatus(
-        _node(node), _slot(slot), generation, replaces, before, UpdateStage(stage), str(reason)[:REASON_LENGTH_MAX]
+        _node(node),
+        _slot(slot),
+        generation,
+        replaces,
+        before,
+        UpdateStage(stage),
+        str(reason)[:REASON_LENGTH_MAX],
+        *marks,
     )
 
 

@@ -15,6 +15,7 @@ from itertools import islice
 
 from gary.core.deployments.backups.backup_records import BackupRecord, RestoreRecord
 from gary.core.deployments.backups.lineage_records import Lineage
+from gary.core.deployments.containers.crash_records import CrashLoop
 from gary.core.deployments.containers.exit_records import Exits, TerminalStatus
 from gary.core.deployments.documents.members import GONE, DocumentMember, Grant, MemberRole
 from gary.core.deployments.documents.promises import Promise, PromiseState
@@ -107,6 +108,7 @@ class State:
     """Whether a slot's anonymous volumes are its data. Only a take-over records that they are not."""
     memory_records: tuple[MemoryRecord, ...] = ()
     loopback_records: tuple[LoopbackHost, ...] = ()
+    crash_records: tuple[CrashLoop, ...] = ()
     adjustments: tuple[Adjustment, ...] = ()
     early_claims: frozenset[Claim] = frozenset()
     """The claims to slots with data that were made in format 1, when containers started without a home record."""
@@ -134,6 +136,13 @@ class State:
     @cached_property
     def exits(self) -> Exits:
         return Exits(self.endings, self.versions)
+
+    @cached_property
+    def crash_loops(self) -> Mapping[tuple[NodeId, Slot], CrashLoop]:
+        """The last crash loop of each slot on each node, even if it is over."""
+        return {
+            (each.node, each.slot): each for each in self.crash_records if each.generation.instance in self.instances
+        }
 
     @cached_property
     def view_results(self) -> dict[object, tuple[object, object]]:

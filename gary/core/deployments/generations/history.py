@@ -6,6 +6,7 @@ from collections.abc import Container
 from typing import Final
 
 from gary import spec as specs
+from gary.core.deployments.containers.crash_loops import failed_services
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.format_floor import raise_format
 from gary.core.deployments.documents.promises import Promise, PromiseState
@@ -91,7 +92,11 @@ def current_outcome(state: State, view: ClusterView, *, is_replaced: bool = Fals
         slot: [promise for promise in state.active_promises.get(slot, ()) if state.versions.is_current(promise)]
         for slot in wanted_slots(state, view)
     }
-    if state.updates.failed or any(own and all(_has_failed(state, p) for p in own) for own in current.values()):
+    if (
+        state.updates.failed
+        or failed_services(state)
+        or any(own and all(_has_failed(state, p) for p in own) for own in current.values())
+    ):
         return Outcome.FAILED
     statuses = state.updates.last_statuses.values()
     is_updating = any(status.stage is UpdateStage.OPEN and status.generation == state.effective for status in statuses)

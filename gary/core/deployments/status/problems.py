@@ -12,6 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from gary.core.deployments.backups.backup_history import backup_of, is_in_future, is_overdue, last_record
+from gary.core.deployments.containers.crash_loops import crash_loop_of
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.drills.drill_records import last_drills
@@ -146,6 +147,7 @@ def problems(
         *(_of_certificates(state, view) if state.data_findings else ()),
         *(of_memory(state, view, assignments, room_of) if state.memory_use else ()),
         *(problem for each in assignments for problem in _of_replica(state, view, each)),
+        *(_of_crash_loops(state, assignments) if state.crash_loops else ()),
         *(problem for group in groups for problem in of_group(state, group, names)),
         *(problem for each in assignments if each.held for problem in _of_held_replica(state, each, groups, names)),
         *of_backups(state, now_s),
@@ -395,6 +397,16 @@ def _of_replica(state: State, view: ClusterView, assignment: SlotAssignment) -> 
     elif holder.state is PromiseState.FAILING and not _has_finding(state, holder):
         cause = f"{service_of(slot)} is failing" + (f": {describe(holder.reason)}" if holder.reason else "")
         yield Problem(holder.node, ProblemCode.REPLICA_FAILING, cause, _see_status(state))
+
+
+def _of_crash_loops(state: State, assignments: Iterable[SlotAssignment]) -> Iterator[Problem]:
+    for each in assignments:
+        if each.holder is not None and (loop := crash_loop_of(state, each.holder)):
+            name, cause = service_of(each.slot), describe(loop.reason)
+            fix = _read_logs(state, name)
+            if loop.is_early and each.slot in state.updates.last_statuses:
+                fix += shell_command("; to return to the last release, run: gary rollback {}", state.name)
+            yield Problem(loop.node, ProblemCode.CRASH_LOOP, f"{name} keeps crashing: {cause}", fix)
 
 
 def of_memory(

@@ -9,8 +9,8 @@ from gary.core.deployments.documents.promises import Promise
 from gary.core.deployments.documents.state import State
 from gary.model.identity import Slot, service_of
 from gary.spec import Condition, FailureAction, MountType, Order, RestartPolicy, RuntimeName, Service, Spec, Update
-from gary.spec.hooks import exclusive_hook
 from gary.spec.host_data import memory_volumes, source_of
+from gary.spec.model import NO_MONITOR_S
 
 
 def plan(state: State, service: Service) -> Update:
@@ -29,11 +29,17 @@ def plan(state: State, service: Service) -> Update:
     )
 
 
+def is_monitored(state: State, service: Service, *, is_restart: bool = False) -> bool:
+    """Whether the updates of ``service`` have statuses. Jobs and restarts have them only with an ``update_config``."""
+    if service.schedule or state.spec is None:
+        return False
+    is_configured = service.update not in (Update(), Update(monitor_s=NO_MONITOR_S))
+    return is_configured or not (is_restart or is_job(state.spec, service))
+
+
 def parallelism(state: State, service: Service) -> int:
     if service.schedule:
         return 0  # The replicas serve nothing, and each one waits for the end of its own run.
-    if exclusive_hook(service):
-        return 0  # The hooks wait until all old replicas have stopped.
     return service.rollback_parallelism if service.name in state.updates.rolled_back else service.update_parallelism
 
 

@@ -1,9 +1,9 @@
 """Decide when a rolling update may replace each slot's container. No IO.
 
 A service's slots are updated in a fixed order, a few at a time. A slot waits while too many of the slots before it have
-not yet been healthy at the new generation. "Has been healthy" stays true for that generation, so a node with stale
-information may wait longer than necessary, but never updates too early. A slot that keeps crashing afterwards holds up
-the others again, from the moment that they learn of it.
+not yet been healthy at the new generation, or are still being watched. A node with stale information may wait longer
+than necessary, but never updates too early. A slot that crashes afterwards holds up the others again, from the moment
+that they learn of it.
 
 A slot also waits while its host could not run the new container, so the old one is not stopped too early. If that
 is because of a fault of the host, the other slots treat it as unassigned.
@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 
+from gary.core.deployments.containers.dependencies import blocks_hook
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.assignment import current_slots, live_promises
@@ -22,7 +23,7 @@ from gary.core.deployments.scheduling.faulty_hosts import cannot_update
 from gary.core.deployments.scheduling.placement import refusal, requirement
 from gary.core.deployments.scheduling.view_cache import cached_per_view
 from gary.core.deployments.updates.choose_settings import parallelism, plan
-from gary.core.deployments.updates.update_verdict import failed_updates, is_halted
+from gary.core.deployments.updates.update_verdict import failed_updates, is_halted, is_watched
 from gary.core.host.resources import AvailableResources
 from gary.model.identity import Slot, service_of
 from gary.model.reasons import ReasonCode
@@ -85,6 +86,7 @@ def _progress(state: State, view: ClusterView, name: str) -> _Progress:
     for slot in _slots_of(state, view, name):
         before = len(waiting), unassigned
         is_pending = not is_done(state, view, slot) or (is_strict and _keeps_crashing(state, view, slot))
+        is_pending = is_pending or any(is_watched(state, view, each) for each in live_promises(state, view, slot))
         if is_pending and slot not in failed:
             live = [promise for promise in live_promises(state, view, slot) if not cannot_update(state, view, promise)]
             waiting += [slot] if live else []
@@ -113,13 +115,13 @@ def waits_for(state: State, view: ClusterView, own: Promise) -> tuple[Slot, ...]
     the later slots that were updated meanwhile and have not been healthy yet.
 
     Slots whose update has failed are skipped while the service tolerates that many failures. Otherwise all other slots
-    wait.
+    wait. No slot waits if a hook needs all of them stopped.
     """
     service = state.service(own.slot)
     if service is None or state.versions.is_current(own) or own.state is not PromiseState.HEALTHY:
         return ()
     progress = _progress(state, view, service.name)
-    if parallelism(state, service) == 0 or own.slot in progress.failed:
+    if parallelism(state, service) == 0 or own.slot in progress.failed or blocks_hook(state, view, service):
         return ()
     if progress.is_halted:
         return progress.failed
@@ -133,6 +135,8 @@ def delay_s(state: State, view: ClusterView, own: Promise) -> float:
     """Return the ``update_config.delay`` for this slot. It is 0 for the first batch and for unhealthy slots."""
     service = state.service(own.slot)
     if service is None or not plan(state, service).delay_s or own.state is not PromiseState.HEALTHY:
+        return 0.0
+    if blocks_hook(state, view, service):
         return 0.0
     slots = _slots_of(state, view, service.name)
     return 0.0 if own.slot in slots[: parallelism(state, service) or None] else plan(state, service).delay_s

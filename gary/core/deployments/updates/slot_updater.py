@@ -10,7 +10,9 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 
+from gary.core.deployments.containers.connection_draining import may_have_traffic
 from gary.core.deployments.containers.container_operations import ContainerOperations, stop_grace_period_s
+from gary.core.deployments.containers.crash_counter import CrashCounter
 from gary.core.deployments.containers.dependencies import awaited_before_update
 from gary.core.deployments.containers.kept_containers import run_mark
 from gary.core.deployments.containers.launch_facts import FactSource
@@ -48,7 +50,7 @@ from gary.core.deployments.updates.replacements import (
     is_unstarted_replacement,
 )
 from gary.core.deployments.updates.replica_order import waits_for
-from gary.core.deployments.updates.start_first import StartFirst, lack_of_memory
+from gary.core.deployments.updates.start_first import StartFirst, lack_of_memory, unfinished_switch
 from gary.core.deployments.volumes.data_check import misplaced_data
 from gary.model.identity import DeploymentId, Slot, service_of
 from gary.model.reasons import ReasonCode, not_updated, update_waiting, waiting_for
@@ -73,6 +75,7 @@ class SlotUpdater:
         facts: FactSource,
         operations: ContainerOperations,
         restart_states: dict[Slot, RestartState],
+        crashes: CrashCounter,
         is_in_run: Callable[[State, Slot], bool],
     ) -> None:
         self._id = id
@@ -80,9 +83,10 @@ class SlotUpdater:
         self._facts = facts
         self._operations = operations
         self._restart_states = restart_states
+        self._crashes = crashes
         self._is_in_run = is_in_run
-        self._start_first = StartFirst()
-        self._monitor = UpdateMonitor()
+        self._start_first = StartFirst(crashes)
+        self._monitor = UpdateMonitor(crashes)
         self._replacements = Replacements(here, facts, self._monitor, ENGINE_FAILOVER_S)
         self._slow_stops: dict[Slot, float] = {}
         """For each slot whose container is being replaced, the time from which stopping the old one counts as slow."""
@@ -122,6 +126,26 @@ class SlotUpdater:
             return None
         promise, self._restart_states[slot] = self._unwritten.pop(slot)
         return promise
+
+    def stands_by(self, state: State, old: Container) -> bool:
+        """Whether the old container of a start-first update must keep running, because the new one is being watched."""
+        status = unfinished_switch(state, state.promise(self._node.node, old.labels.slot), old)
+        return status is not None and not self._monitor.has_passed(status)
+
+    def fall_back(self, state: State, promise: Promise, containers: Containers) -> Promise | None:
+        """Return the promise of the slot's old container if that still runs, and the new one has stopped working."""
+        slot, present = promise.slot, containers.get(promise.slot, ())
+        if (len(present) < 2 and promised_container(state, containers, promise)) or slot in self._operations.busy:
+            return None
+        status = next(filter(None, (unfinished_switch(state, promise, each) for each in present)), None)
+        new = promised_container(state, containers, promise)
+        if status is None or (new is not None and may_have_traffic(new)):
+            return None
+        self._start_first.resume(state, slot, self._restart_states.pop(slot, RestartState()))
+        self._monitor.fell_back(state, slot)
+        message = "the new container has stopped working, so the old one serves again"
+        self._node.events.tell("container", message, deployment=state.name, slot=slot)
+        return replace(promise, generation=status.replaces, state=PromiseState.HEALTHY, yielding=False, reason="")
 
     def advance(
         self, state: State, view: ClusterView, promise: Promise, containers: Containers, now: float, wake_up: WakeUp
@@ -187,7 +211,7 @@ class SlotUpdater:
             self._unwritten[slot] = promise, self._restart_states.get(slot, RestartState())
         self._slow_stops[slot] = now + SLOW_STOP_S
         wake_up.by(now + SLOW_STOP_S)
-        return self._updated(state, promise, container)
+        return self._updated(state, promise, container, now)
 
     def _lack_of_memory(self, state: State, slot: Slot, old: Container | None, present: Sequence[Container]) -> str:
         """Return why a second container would exhaust this host; empty if it would not, or if it has begun."""
@@ -207,7 +231,7 @@ class SlotUpdater:
         self._replacements.end(state, slot)
         if slot not in self._start_first:
             self._node.advertising.reservations.invalidate(self._id)
-        new, restart_state = self._start_first.observe(state, slot, present, now, wake_up)
+        new, restart_state = self._start_first.observe(state, promise, present, now, wake_up)
         observed = outcome(replace(promise, state=PromiseState.STARTING), new, restart_state, now)
         if observed.reason_code is ReasonCode.PAUSED:
             return UpdateDelay(note="the new container is paused")
@@ -218,17 +242,23 @@ class SlotUpdater:
         is_changing = slot in self._operations.busy or new in self._node.engines.exited(self._id)
         if observed.state is not PromiseState.HEALTHY or not is_connected or is_changing:
             return UpdateDelay(note="" if restart_state.failures >= FAILURES_TO_FAIL else _STARTING_FIRST)
-        moved = self._updated(state, promise, None)
+        if not restart_state.completed and now < (
+            at_s := restart_state.well_since_s + self._monitor.proof_s(state, slot)
+        ):
+            wake_up.by(at_s)
+            return UpdateDelay("the new container has crashed, and gets no traffic until it has run for longer")
+        moved = self._updated(state, promise, None, now)
         self._restart_states[slot] = restart_state
         return replace(moved, state=observed.state, once_healthy=True, reason=observed.reason)
 
-    def _updated(self, state: State, promise: Promise, container: Container | None) -> Promise:
+    def _updated(self, state: State, promise: Promise, container: Container | None, now: float) -> Promise:
         """Return ``promise`` at the current generation. The container is replaced only if its configuration changed."""
         assert state.effective is not None
         is_same = state.versions.is_current(promise)
         if container is not None and awaits_restart(state, promise):
             promise = replace(promise, old_run=run_mark(container))
         self._start_first.end(promise.slot)
+        self._crashes.updated(state, promise, now)
         before = self._restart_states.get(promise.slot, RestartState())
         self._restart_states[promise.slot] = retried(before, container) if is_same else RestartState()
         self._replacements.end(state, promise.slot)
@@ -277,7 +307,7 @@ class SlotUpdater:
         if promise.boot_epoch == self._node.boot_epoch:
             restart_state = self._restart_states.get(promise.slot, RestartState())
             is_alone = len(containers.get(promise.slot, ())) <= 1
-            status = self._monitor.assess(state, status, stated, restart_state, now, wake_up, is_alone=is_alone)
+            status = self._monitor.assess(state, view, status, stated, restart_state, now, wake_up, is_alone=is_alone)
         if status != state.updates.status_of(promise.node, promise.slot):
             draft.record_update_status(status)
 

@@ -1,7 +1,8 @@
 """Updates with ``order: start-first``, in which a slot's old and new container run on this host at the same time.
 
 The slot's promise refers to the old container until the new one is healthy. Then a single write switches the promise,
-and with it the slot's DNS names and ports. The old container then drains (see ``drains``).
+and with it the slot's DNS names and ports. The old container then drains (see ``connection_draining``), and stands by
+while the new one is watched. If that crashes, another write switches the promise back.
 """
 
 from __future__ import annotations
@@ -10,11 +11,24 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from gary.core.deployments.containers.connection_draining import may_have_traffic
+from gary.core.deployments.containers.crash_counter import CrashCounter
 from gary.core.deployments.containers.reconciler import Operation, Wanted, operations
-from gary.core.deployments.containers.restart_backoff import RestartState, failed, observe, reset, settles_at_s
+from gary.core.deployments.containers.restart_backoff import (
+    RestartState,
+    failed,
+    has_crashed,
+    observe,
+    reset,
+    settles_at_s,
+)
+from gary.core.deployments.documents.promises import Promise
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.scheduling.memory_needs import overlap_bytes
+from gary.core.deployments.updates.choose_settings import wanted_fingerprint
+from gary.core.deployments.updates.update_records import UpdateStage, UpdateStatus
+from gary.core.deployments.updates.update_verdict import without_early_finish
 from gary.core.host.memory_room import MIB, MemoryNeed
 from gary.core.host.resources import AvailableResources
 from gary.model.identity import Generation, NodeId, Slot, service_of
@@ -34,7 +48,8 @@ class _NewContainer:
 class StartFirst:
     """Tracks the new containers of start-first updates. Kept in memory only, and rebuilt after an agent restart."""
 
-    def __init__(self) -> None:
+    def __init__(self, crashes: CrashCounter) -> None:
+        self._crashes = crashes
         self._new_containers: dict[Slot, _NewContainer] = {}
         self._operated: dict[Slot, _NewContainer] = {}
         """Slots with an operation in progress on the new container."""
@@ -51,12 +66,11 @@ class StartFirst:
         }
 
     def observe(
-        self, state: State, slot: Slot, present: Sequence[Container], now: float, wake_up: WakeUp
+        self, state: State, promise: Promise, present: Sequence[Container], now: float, wake_up: WakeUp
     ) -> tuple[Container | None, RestartState]:
         """Begin or continue tracking the slot's new container. Return the container, if any, and its restart state."""
         assert state.effective is not None
-        service = state.services[service_of(slot)]
-        wanted = Wanted(service, state.versions.fingerprints[state.effective, service.name])
+        slot, wanted = promise.slot, _wanted(state, promise.slot)
         container = next(
             (candidate for candidate in present if candidate.labels.fingerprint == wanted.fingerprint), None
         )
@@ -65,7 +79,11 @@ class StartFirst:
         )
         new = self._new_containers.setdefault(slot, _NewContainer(state.effective, wanted, restart_state))
         if slot not in self._operated:
-            new.restart_state = observe(new.restart_state, container, service.restart, now)
+            known = new.restart_state
+            seen = without_early_finish(state, promise, observe(known, container, wanted.service.restart, now))
+            if has_crashed(known, seen, container):
+                self._crashes.count(state, slot, wanted.fingerprint, known, seen.reason, now)
+            new.restart_state = seen
         for at_s in (
             settles_at_s(new.restart_state) if new.restart_state.running else math.inf,
             new.restart_state.retry_at_s,
@@ -73,6 +91,11 @@ class StartFirst:
             if at_s > now:
                 wake_up.by(at_s)
         return container, new.restart_state
+
+    def resume(self, state: State, slot: Slot, restart_state: RestartState) -> None:
+        """Track the slot's new container again, because the old one has taken its place."""
+        assert state.effective is not None
+        self._new_containers[slot] = _NewContainer(state.effective, _wanted(state, slot), restart_state)
 
     def end(self, slot: Slot) -> None:
         """Stop tracking the slot's new container, because it has become the slot's current container."""
@@ -94,6 +117,21 @@ class StartFirst:
         if new is not None and error:
             new.restart_state = failed(new.restart_state, new.wanted.service.restart, error, now)
         return new is not None
+
+
+def _wanted(state: State, slot: Slot) -> Wanted:
+    return Wanted(state.services[service_of(slot)], wanted_fingerprint(state, slot))
+
+
+def unfinished_switch(state: State, promise: Promise | None, old: Container) -> UpdateStatus | None:
+    """Return the update that has moved ``promise`` away from ``old``, if that container could still serve again."""
+    if promise is None or not promise.once_healthy or not state.versions.is_current(promise):
+        return None
+    status = state.updates.status_of(promise.node, promise.slot)
+    if status is None or status.stage is UpdateStage.OVER or not may_have_traffic(old):
+        return None
+    replaced = state.versions.fingerprints.get((status.replaces, service_of(promise.slot)))
+    return status if old.labels.fingerprint == replaced != wanted_fingerprint(state, promise.slot) else None
 
 
 def lack_of_memory(state: State, slot: Slot, room: AvailableResources | None) -> str:

@@ -11,7 +11,7 @@ from gary.model.identity import Generation, NodeId, Slot
 
 
 class UpdateStage(StrEnum):
-    """The stage of a slot's update. Within one generation it only advances, in this order."""
+    """The stage of a slot's update. It advances in this order, but a crash during the rollout fails it again."""
 
     OPEN = "open"
     FAILED = "failed"
@@ -23,7 +23,8 @@ class UpdateStatus:
     """A node's record of the progress of one slot's update to ``generation``.
 
     ``replaces``: the generation of the old container on this node. ``before``: the last generation that ran
-    successfully on the slot, which is the rollback target.
+    successfully on the slot, which is the rollback target. ``has_crashed``: the new container has crashed, which fails
+    the command whatever happens later. ``is_server``: it replaces a server, so it has failed if it finishes.
     """
 
     node: NodeId
@@ -33,6 +34,8 @@ class UpdateStatus:
     before: Generation
     stage: UpdateStage
     reason: str = ""
+    has_crashed: bool = False
+    is_server: bool = False
 
 
 @dataclass(frozen=True, slots=True)

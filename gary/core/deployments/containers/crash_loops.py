@@ -1,0 +1,36 @@
+"""Read which replicas keep crashing, and which versions have failed for that. ``crash_counter`` records it. No IO."""
+
+from __future__ import annotations
+
+from gary.core.deployments.containers.crash_records import CrashLoop
+from gary.core.deployments.documents.promises import Promise
+from gary.core.deployments.documents.state import State
+from gary.core.deployments.generations.generation_clocks import is_same_version
+from gary.core.deployments.updates.choose_settings import wanted_fingerprint
+from gary.model.identity import service_of
+
+
+def crash_loop_of(state: State, promise: Promise) -> CrashLoop | None:
+    """Return the loop that the promised container is in, if any."""
+    loop = state.crash_loops.get((promise.node, promise.slot))
+    return loop if loop and not loop.is_over and loop.fingerprint == promised_fingerprint(state, promise) else None
+
+
+def failed_services(state: State) -> set[str]:
+    """Return the services whose current version has failed, because it began to crash in its first minutes.
+
+    That lasts as long as the loop. After an update it also lasts until the next deploy. A first deploy is not held
+    against its version, because its services often crash until the others are up.
+    """
+    failed = set()
+    for loop in state.crash_loops.values():
+        if state.effective and loop.is_early and loop.fingerprint == wanted_fingerprint(state, loop.slot):
+            holders = state.active_promises.get(loop.slot, ())
+            is_update = loop.slot in state.updates.last_statuses and is_same_version(loop.generation, state.effective)
+            if is_update or (holders and crash_loop_of(state, holders[0]) is loop):
+                failed.add(service_of(loop.slot))
+    return failed
+
+
+def promised_fingerprint(state: State, promise: Promise) -> str:
+    return state.versions.fingerprints.get((promise.generation, service_of(promise.slot)), "")
