@@ -24,10 +24,7 @@ _PLAIN_OPTION: Final = re.compile(r"(?:addr|port|(?:nfs)?vers|proto)=[\w.:-]*|r[
 _MOUNT_OPTIONS: Final = re.compile(r"(?<=, data: ).*(?=: [^:]*\Z)", re.DOTALL)
 _URL_CREDENTIALS: Final = re.compile(r"(?<=://)[^\s/]*(?=@)")
 _HOST: Final = r"(?P<host>[a-z0-9][a-z0-9_.-]*|\[[0-9a-f:]+\])(?::(?P<port>[0-9]{1,5}))?"
-_URL_SERVER: Final = re.compile(
-    rf"""(?<![^\s="'])(?P<scheme>[a-z][a-z0-9+]*://)(?:[^\s/?#]*@)?{_HOST}(?![^\s/?#"'])(?!.*@)""", re.DOTALL
-)
-"""A later ``@`` may end a password that has a slash or a space."""
+_URL_SERVER: Final = re.compile(rf"""(?<![^\s="'])(?P<scheme>[a-z][a-z0-9+]*://)(?:[^\s/?#]*@)?{_HOST}(?![^\s/?#"'])""")
 _LOCAL_OR_IP: Final = re.compile(r"(?<![\w.])(?:localhost|[0-9]{1,3}(?:\.[0-9]{1,3}){3})(?::[0-9]{1,5})?(?![\w.])")
 _ESCAPE: Final = re.compile(r"""\\(?:[\\'"abfnrtv]|x[0-9a-f]{2}|u[0-9a-f]{4}|U00(?:0[0-9a-f]|10)[0-9a-f]{4})""")
 """The escape sequences in the quoted strings of Go and Python."""
@@ -96,10 +93,10 @@ class Confidential:
         """Yield where ``text`` names a server. A host or a port that is also a whole value may be a password."""
         yield from (found.span() for found in _LOCAL_OR_IP.finditer(text))
         names = set[str]()
-        for url in (url for value in self.values for url in _URL_SERVER.finditer(value)):
+        for url in (url for value in self.values for url in _urls(value)):
             server = url[0][url.start("host") - url.start() :]
             names |= {url["scheme"], url["scheme"] + server} | {server, url["host"], url["port"]} - {None, *self.values}
-        for name in names:
+        for name in filter(text.__contains__, names):
             end = "" if name.endswith("/") else r"(?![\w@-])"
             yield from (found.span() for found in re.finditer(rf"(?<![\w-]){re.escape(name)}{end}", text))
 
@@ -122,6 +119,12 @@ def log_values(options: Iterable[tuple[str, str]]) -> Iterator[str]:
     """Yield the values of a log driver's options, with an address such as ``logs:24224`` as a URL."""
     for name, value in options:
         yield f"tcp://{value}" if name.endswith("-address") and re.fullmatch(_HOST, value) else value
+
+
+def _urls(value: str) -> Iterator[re.Match[str]]:
+    """Yield each URL up to its server's end. A later ``@`` may end a password that has a slash or a space."""
+    last_at = value.rfind("@")
+    return (url for url in _URL_SERVER.finditer(value) if url.end() > last_at)
 
 
 def _is_between_words(text: str, start: int, end: int) -> bool:
