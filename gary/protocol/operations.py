@@ -346,7 +346,7 @@ STATUS: Operation[status.StatusReply] = Operation(
     "status", {_VIEW: "status.status:status"}, _GET, _BRIEF, traits=_HEALTH
 )
 ACTIONS: Operation[actions.ActionsReply] = Operation(
-    "actions", {_VIEW: "status.actions:actions"}, f"{_GET}/actions", _ANY_SERVICE
+    "actions", {_VIEW: "actions:actions"}, f"{_GET}/actions", _ANY_SERVICE
 )
 PROMISES: Operation[status.PromisesReply] = Operation(
     "promises", {_VIEW: "status.status:promises"}, f"{_GET}/promises", traits=_HEALTH
