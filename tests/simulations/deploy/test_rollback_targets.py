@@ -32,6 +32,7 @@ from tests.simulations.support import Safely, cluster_of, is_whole
 pytestmark = pytest.mark.long
 
 CRASH, SUCCESS = Behaviour(ends_after_s=0.2), Behaviour(ends_after_s=1.0, exit_code=0)
+FAULTS = {"bad": CRASH, "late": Behaviour(ends_after_s=30.0)}
 CACHE = {"mounts": (Mount(MountType.VOLUME, "db", "/db"),), "partition": Partition.HEAL}
 DATA = CACHE | {"partition": Partition.HOLD}
 
@@ -45,7 +46,7 @@ def after(name: str) -> tuple[Dependency, ...]:
 
 
 class Shop:
-    """Images whose names end with ``bad`` crash, and the others that begin with ``job`` complete."""
+    """An image's name may end with one of the ``FAULTS``. The others complete if they begin with ``job``."""
 
     watches = (StartContainer,)
 
@@ -67,7 +68,8 @@ class Shop:
 
     def deploy(self, *services, wait_s=20.0):
         for image in (service.image for service in services):
-            self.behave(image, CRASH if image.endswith("bad") else SUCCESS if image.startswith("job") else Behaviour())
+            usual = SUCCESS if image.startswith("job") else Behaviour()
+            self.behave(image, FAULTS.get(image.partition("-")[2], usual))
         assert self.cluster.deploy(self.host, Spec("shop", services)).error is None
         self.cluster.run(wait_s)
 
@@ -150,6 +152,14 @@ def test_a_release_that_was_replaced_before_it_ran_is_no_target(shop):
     shop.web("web2", wait_s=0.1)
     shop.web("web3")
     assert (shop.outcomes(), shop.target()) == (["succeeded", "replaced", "succeeded"], 1)
+
+
+def test_a_release_is_no_target_if_its_service_begins_to_crash_under_the_next_one(shop):
+    shop.pair("web1", "worker1")
+    shop.pair("web1", "worker2-late")
+    shop.pair("web3", "worker2-late")
+    shop.cluster.run(60.0)
+    assert (shop.outcomes(), shop.target()) == (["succeeded", "succeeded", "failed"], 1)
 
 
 def test_a_release_has_worked_although_a_replica_found_no_host(shop):

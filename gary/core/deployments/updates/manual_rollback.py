@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from gary import spec as specs
+from gary.core.deployments.containers.crash_loops import failed_services
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.history_records import Outcome
 from gary.core.deployments.generations.releases import (
@@ -16,7 +17,7 @@ from gary.core.deployments.generations.releases import (
 )
 from gary.core.deployments.jobs.done_jobs import jobs_not_to_repeat
 from gary.model.identity import Generation
-from gary.spec import File, Spec
+from gary.spec import File, Spec, fingerprint
 from gary.spec.external import external_files, with_external_files
 from gary.spec.files import FileKind
 from gary.spec.stops import as_started, is_stopped, stopped
@@ -25,15 +26,19 @@ from gary.spec.stops import as_started, is_stopped, stopped
 def default_target(state: State) -> Generation | None:
     """Return the last release that has worked and differs from the current one, if its spec is still there.
 
-    After an automatic rollback it need not differ, because going further back would undo a good release.
+    After an automatic rollback it need not differ, because going further back would undo a good release. A release
+    may have been replaced before one of its services began to crash, so it must not have a version that has failed.
     """
+    failed = {fingerprint(state.services[name]) for name in failed_services(state)}
     for release in earlier_releases(state):
         outcome, last = release_outcome(state, release), release[0]
         if last not in state.specs and outcome is Outcome.SUCCEEDED:
             return None
         if last not in state.specs or outcome is Outcome.FAILED:
             continue
-        if automatic_rollbacks(state) or rolled_back(state, last).services != tuple(state.services.values()):
+        services = rolled_back(state, last).services
+        is_change = services != tuple(state.services.values()) or automatic_rollbacks(state)
+        if is_change and failed.isdisjoint(map(fingerprint, services)):
             return last
     return None
 
