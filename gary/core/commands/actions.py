@@ -44,12 +44,13 @@ from gary.text.shell_commands import shell_command
 if TYPE_CHECKING:
     from gary.protocol.replies.actions import ActionRow, ActionsReply
 
-SERVICES_TRIED_MAX = 20
+SERVICES_TRIED_MAX = 3
+"""The check of a scale reads the whole spec, and the dashboard asks twice a second."""
 _Offer = tuple[Operation, "ActionRow"]
 
 
 async def actions(here: CommandedNode, command: Command, deployment: Deployment) -> ActionsReply:
-    """A shell and a scale are for ``service``, or else for the first service that allows them."""
+    """A shell and a scale are for ``service``, or else for a service that allows them."""
     if deployment.state.is_shared_resource:
         return {"actions": []}
     offers = [
@@ -96,6 +97,7 @@ def _for_services(here: CommandedNode, deployment: Deployment, chosen: str | Non
     services = [
         each for each in state.services.values() if not (each.name in others or each.schedule or is_stopped(each))
     ]
+    services.sort(key=lambda each: (each.replicas < 2, bool(each.mounts)))  # The likeliest to scale come first.
     tried = [each for each in services if chosen in (None, each.name)][:SERVICES_TRIED_MAX]
     if slots_with_logs(here, state):
         yield _offer(ops.LOGS, "logs", shell_command("gary logs {} -f", name))

@@ -61,7 +61,7 @@ def run_all(cluster, name="shop"):
     [
         (
             "db: {image: db, volumes: ['data:/data']}, web: {image: web, deploy: {replicas: 2}}",
-            ["exec/db -it -- sh", "logs -f", "restart", "scale web=2", "start", "stop"],
+            ["exec/web -it -- sh", "logs -f", "restart", "scale web=2", "start", "stop"],
         ),
         soak(
             "probe: {image: probe, deploy: {mode: global}}",
@@ -123,6 +123,12 @@ def test_a_stopped_application_is_not_whole_and_cannot_lose_its_replicas():
     assert [line.split()[1] for line in commands_of(page(cluster))] == ["rollback", "logs", "start"]
     assert "1 stopped" in text_of(overview_page(page_data(cluster)))
     assert commands_of(loss_page(page_data(cluster), "node", "n0")) == ["gary what-if n0"], "nothing can be drained"
+
+
+def test_a_service_with_its_own_data_is_not_offered_a_scale():
+    cluster = settled(cluster_of(1, 1), compose("shop", "db: {image: db, volumes: ['data:/data']}, web: {image: web}"))
+    offered = " ".join(commands_of(application_page(page_data(cluster), "shop", "db")))
+    assert ("exec shop/db" in offered, "scale" in offered) == (True, False)
 
 
 def test_a_key_is_offered_only_what_its_role_allows():
