@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from gary.core.deployments.containers.restart_backoff import SHUTDOWN_S
 from tests.engines.engines import IMAGE
 from tests.engines.hosts import Cluster
 
@@ -131,3 +132,21 @@ def test_a_finished_program_stays_finished_and_a_kept_container_outlasts_a_faile
     wait_for("the container is kept with its files")
     assert ids["web/1"] in host.docker("ps", "--all", "--quiet", "--no-trunc")
     host.agent.gary("restart", "shop/web", "--recreate")
+
+
+def test_a_program_that_finished_while_the_agent_was_dead_stays_finished_after_a_power_cut(hosts: Cluster) -> None:
+    (host,) = hosts.start_agents(1)
+    once = service("echo ran; until rm /go; do sleep 0.2; done 2>/dev/null")
+    hosts.deploy(host, {"name": "shop", "services": {"once": once, "web": service()}})
+    ids = {each.slot: each.id for each in host.running()}
+    host.agent.kill()
+    host.docker("exec", ids["once/1"], "touch", "/go")
+    host.docker("wait", ids["once/1"])
+    hosts.stays_each_once(["web/1"], SHUTDOWN_S)
+
+    host.power_off()
+    host.boot()
+
+    hosts.eventually(lambda: "completed" in host.agent.run("status", "shop").output, TIMEOUT_S, "it has finished")
+    hosts.eventually_each_once(["web/1"], TIMEOUT_S, "only the server runs")
+    assert host.docker("logs", ids["once/1"]).split() == ["ran"]
