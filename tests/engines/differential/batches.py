@@ -67,6 +67,9 @@ class Trial:
                     raise Failed(error)
                 self._compare(Step(step.action, self._project))
 
+    def history(self) -> str:
+        return f"seed {self.case.seed}: {'; '.join(self._history)}"
+
     def report(self) -> str:
         files = self.case.rounds[0][0].project.texts()
         workplace = "a laptop" if self.case.has_laptop else "h1"
@@ -114,7 +117,10 @@ class Trial:
 
     def _compare(self, step: Step) -> None:
         _settle(lambda: "" if self._compose.is_settled(step.project) else "Compose's containers have not settled")
-        _settle(lambda: self._differences(step))
+        deadline = time.monotonic() + SETTLE_TIMEOUT_S
+        with contextlib.suppress(Failed):  # A status costs far less than the records, which then explain a failure.
+            _settle(lambda: _unconverged(self._gary.statuses(self._deployed)))
+        _settle(lambda: self._differences(step), deadline - time.monotonic())
         self._project = step.project
         for side in (self._compose, self._gary):
             side.mark(step.project, f"after step {len(self._history)}")
@@ -181,8 +187,8 @@ class Batch:
         self._nodes, (self._single, self._laptop, *_) = cluster.hosts[:HOSTS], cluster.hosts[HOSTS:]
         self._occupants = contextlib.ExitStack()
 
-    def run(self, cases: Sequence[Case]) -> list[Trial]:
-        """Run cases of one batch, on hosts without agents."""
+    def run(self, cases: Sequence[Case], *, is_short: bool = False) -> list[Trial]:
+        """Run cases of one batch, on hosts without agents. A short run ends with the first host step."""
         (batch,) = {case.seed // BATCH_SIZE for case in cases}
         steps = host_steps(batch)
         with self._prepared(cases) as (directory, ledgers), self._occupants:
@@ -192,7 +198,11 @@ class Batch:
             trials = [self._trial(case, directory, ledgers / str(case.seed)) for case in cases]
             in_parallel(Trial.deploy_without_comparing if has_taken_port else lambda each: each.run_round(0), trials)
             for index, step in enumerate(steps, start=1):
+                if all(each.failure for each in trials):
+                    break
                 self._take(step, trials)
+                if is_short:
+                    break
                 in_parallel(lambda each, index=index: each.run_round(index), trials)
         return trials
 

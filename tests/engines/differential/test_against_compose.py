@@ -22,27 +22,31 @@ from tests.engines.requirement import newest_compose, require_programs
 pytestmark = pytest.mark.engine
 
 SOAK_SEEDS = range(60)
+CI_SEEDS = [35, 36, 37]
+"""A proxy, an edited site, and a sidecar beside a program that finishes. Their first host step is a drain."""
 
 
 def batches(seeds, *marks):
     groups = (list(group) for _, group in itertools.groupby(sorted(seeds), lambda seed: seed // BATCH_SIZE))
-    return [pytest.param(group, id=f"{group[0]}-{group[-1]}", marks=marks) for group in groups]
+    return [pytest.param(group, False, id=f"{group[0]}-{group[-1]}", marks=marks) for group in groups]
 
 
 def chosen_batches():
     if seeds := os.environ.get("GARY_TEST_SEEDS"):
         return batches(map(int, seeds.split(",")))
-    return batches(SOAK_SEEDS, pytest.mark.soak)
+    return [pytest.param(CI_SEEDS, True, id="short"), *batches(SOAK_SEEDS, pytest.mark.soak)]
 
 
-@pytest.mark.parametrize("seeds", chosen_batches())
-def test_generated_files_behave_as_under_compose(hosts: Cluster, seeds: list[int]) -> None:
+@pytest.mark.parametrize(("seeds", "is_short"), chosen_batches())
+def test_generated_files_behave_as_under_compose(hosts: Cluster, seeds: list[int], is_short: bool) -> None:
     newest_compose()
     require_programs("curl")
     version = os.environ.get("GARY_TEST_RELEASE", "")
+    batch = Batch(hosts, released(version) if version else PRESENT)
 
-    trials = Batch(hosts, released(version) if version else PRESENT).run([generate(seed) for seed in seeds])
+    trials = batch.run([generate(seed) for seed in seeds], is_short=is_short)
 
+    print(*(trial.history() for trial in trials), sep="\n")
     for what, count in sorted(sum((trial.tally for trial in trials), Counter()).items()):
         print(f"{count:4} {what}")
     replay = f"GARY_TEST_RELEASE={version} " * bool(version) + f"python -m pytest {os.path.relpath(__file__)}"
