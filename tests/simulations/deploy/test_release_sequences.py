@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 from collections import Counter
+from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
@@ -19,7 +20,8 @@ from simulations.host import Host
 from tests.release_sequences import Case, Fault, Kind, Release, Start, Trial, generate
 from tests.simulations.simulated_cli import run_gary
 
-CI_SEEDS = range(4)
+CI_SEEDS = (1, 2, 3, 31)
+"""In the last one, a server turns unhealthy again and again, each time after it has recovered."""
 SOAK_SEEDS = range(1000)
 BATCH_SIZE = 25
 REQUEST_EVERY_S = 0.25
@@ -115,9 +117,9 @@ class SimulatedWorld:
 def batches() -> list[object]:
     if seeds := os.environ.get("GARY_TEST_SEEDS"):
         return [pytest.param([int(seed)], id=seed) for seed in seeds.split(",")]
-    rest = (range(max(first, CI_SEEDS.stop), first + BATCH_SIZE) for first in SOAK_SEEDS[::BATCH_SIZE])
-    marked = (CI_SEEDS, pytest.mark.long), *((each, pytest.mark.soak) for each in rest)
-    return [pytest.param(seeds, id=f"{seeds[0]}-{seeds[-1]}", marks=mark) for seeds, mark in marked]
+    every = (range(first, first + BATCH_SIZE) for first in SOAK_SEEDS[::BATCH_SIZE])
+    soaked = (pytest.param(seeds, id=f"{seeds[0]}-{seeds[-1]}", marks=pytest.mark.soak) for seeds in every)
+    return [pytest.param(CI_SEEDS, id="few", marks=pytest.mark.long), *soaked]
 
 
 @pytest.fixture(autouse=True)
@@ -129,7 +131,7 @@ def _fewer_polls(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("seeds", batches())
-def test_a_bad_release_never_counts_as_a_success(seeds: range, tmp_path: Path) -> None:
+def test_a_bad_release_never_counts_as_a_success(seeds: Sequence[int], tmp_path: Path) -> None:
     tally, replay = Counter[str](), f"python -m pytest {os.path.relpath(__file__)}"
     reports = {case.seed: Trial(case, SimulatedWorld(case, tmp_path), tally).run() for case in map(generate, seeds)}
     print(f"failed: {[seed for seed, text in reports.items() if text]}", dict(sorted(tally.items())))

@@ -70,7 +70,7 @@ class CrashCounter:
     def count(self, state: State, slot: Slot, fingerprint: str, before: RestartState, reason: str, now: float) -> None:
         """Count a crash of the run that ``before`` describes."""
         crashes = self._crashes.setdefault((slot, fingerprint), Crashes())
-        well_s = max(0.0, now - before.well_since_s) if before.running else 0.0
+        well_s = before.well_s(now)
         if crashes.count:
             crashes.longest_s = max(crashes.longest_s, well_s)
         else:

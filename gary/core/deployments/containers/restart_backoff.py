@@ -57,6 +57,12 @@ class RestartState:
     """The last ``run_id`` of a container with data that this agent has seen healthy."""
     is_spared: bool = False
     """The container has data and runs, and has not been healthy in this run. A failed health check does not count."""
+    was_well_s: float = 0.0
+    """The longest healthy time in this run that has ended. A failed check may be doubted before it counts."""
+
+    def well_s(self, now: float) -> float:
+        """Return the longest time for which the running container has been healthy."""
+        return max(self.was_well_s, now - self.well_since_s) if self.running else 0.0
 
 
 def backoff_s(policy: RestartPolicy, failures: int) -> float:
@@ -97,12 +103,14 @@ def observe(
     run = run_id(container)
     if container.state is ContainerState.RUNNING:
         if restart_state.running != run:
-            restart_state = replace(restart_state, running=run, since_s=now, well_since_s=math.inf, completed=False)
+            restart_state = replace(
+                restart_state, running=run, since_s=now, well_since_s=math.inf, was_well_s=0.0, completed=False
+            )
         if container.is_paused:
             return replace(restart_state, well_since_s=math.inf)
         if container.health in (Health.NONE, Health.HEALTHY):
             return replace(restart_state, well_since_s=min(restart_state.well_since_s, now))
-        restart_state = replace(restart_state, well_since_s=math.inf)
+        restart_state = replace(restart_state, well_since_s=math.inf, was_well_s=restart_state.well_s(now))
         if (
             container.health is Health.STARTING
             or restart_state.is_spared
