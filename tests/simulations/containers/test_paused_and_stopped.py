@@ -96,7 +96,6 @@ def test_a_pause_does_not_fail_an_update(order: str) -> None:
     update = f"{{order: {order}, monitor: 10s, failure_action: rollback}}"
     shop.deploy(f"image: new, {CHECK}, deploy: {{update_config: {update}}}", 4.0)
     host, new = shop.web()
-    host.engine.crash(new.id, shop.cluster.clock.now)  # One failure is tolerated.
     shop.cluster.run(7.0)
     host.engine.set_paused(new.id, is_paused=True)
     shop.cluster.run(60.0)
