@@ -100,6 +100,9 @@ def _promise_row(state: State, promise: Promise, names: Naming, reports: Mapping
     container = reported_container(promise.slot, promise.node, reports)
     node_report = reports.get(promise.node, {})
     reason = promise.reason or node_report.get("reasons", {}).get(promise.slot, "")
+    reason = node_report.get("restoring", {}).get(promise.slot) or reason
+    restarts = node_report.get("restarts", {}).get(promise.slot, 0)
+    keeps_exiting = exit_code_of(reason) == 0 and (restarts > 1 or promise.state is PromiseState.FAILING)
     shown, code = PromiseState.STARTING if promise.reason_code is ReasonCode.STARTED else promise.state, code_of(reason)
     if shown is PromiseState.HEALTHY and code in (ReasonCode.EXITED, ReasonCode.UNHEALTHY):
         # One crash does not change the promise.
@@ -107,9 +110,6 @@ def _promise_row(state: State, promise: Promise, names: Naming, reports: Mapping
             reason = f"restarted after {reason}"
         else:
             shown = PromiseState.STARTING
-    reason = node_report.get("restoring", {}).get(promise.slot) or reason
-    restarts = node_report.get("restarts", {}).get(promise.slot, 0)
-    keeps_exiting = exit_code_of(reason) == 0 and (restarts > 1 or promise.state is PromiseState.FAILING)
     errors = (error for error in _node_errors(state, promise, node_report) if error not in reason)
     reasons = (reason, job_json.hint(state, promise) if keeps_exiting else "", *errors)
     return {
@@ -121,7 +121,7 @@ def _promise_row(state: State, promise: Promise, names: Naming, reports: Mapping
         "generation": state.number(promise.generation),
         "current": state.versions.is_current(promise),
         "reason": "; ".join(reason for reason in reasons if reason),
-        "reason_code": code_of(reason).value,
+        "reason_code": code.value,
         "restarts": restarts,
         "paused": promise.reason_code is ReasonCode.PAUSED,
         "container": container["id"] if container else None,
