@@ -124,7 +124,7 @@ def _fault(rng: random.Random, has_health_check: bool, after_s_max: int) -> Faul
     after_s = rng.choice([each for each in _DELAYS_S if each <= after_s_max])
     crashes = [Fault("web", Kind.CRASH, after_s)] * 2 + [Fault("worker", Kind.CRASH, after_s)]
     unhealthy = [Fault("web", Kind.UNHEALTHY, after_s)] * 2 * has_health_check
-    return rng.choice([*crashes, *unhealthy, Fault("migrate", Kind.MIGRATION)])
+    return rng.choice([*crashes, *unhealthy, Fault("migrate", Kind.MIGRATION, min(after_s, 3))])
 
 
 class Start(NamedTuple):
@@ -227,7 +227,7 @@ class Trial:
 
     def _is_watched(self, fault: Fault) -> bool:
         is_in_time = fault.noticed_after_s <= (self.case.monitor_s or DEFAULT_WATCH_S) - self.world.slack_s
-        return is_in_time or not fault.after_s
+        return is_in_time or not fault.after_s or fault.kind is Kind.MIGRATION
 
     def _check_notification(self, fault: Fault, crashes: Callable[[], Iterator[tuple[float, str]]]) -> None:
         world, limit = self.world, self.world.now() + 4 * fault.noticed_after_s + 2 * NOTICE_S

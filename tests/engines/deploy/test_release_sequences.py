@@ -30,7 +30,7 @@ COMMAND_TIMEOUT_S = 330.0
 def program(service: str, version: int, fault: Fault | None) -> dict[str, Any]:
     script = f"nc -ll -p 80 -e echo {version} & " if service == "web" else ""
     if service == "migrate":
-        script = f"exit {int(fault is not None)}"
+        script = f"sleep {fault.after_s}; exit 1" if fault else "true"
     elif fault is None:
         script += "sleep 1000000"
     else:

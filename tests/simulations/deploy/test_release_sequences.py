@@ -86,7 +86,7 @@ class SimulatedWorld:
         self.cluster.registry.push(image, Pin(Origin.PUBLIC, (Variant("linux/amd64", digest, 1000),), digest))
         behaviour = Behaviour(healthy_after_s=1.0)
         if service == "migrate":
-            behaviour = Behaviour(ends_after_s=0.5, exit_code=int(fault is not None))
+            behaviour = Behaviour(ends_after_s=0.5 + (fault.after_s if fault else 0), exit_code=int(fault is not None))
         elif fault and fault.kind is Kind.CRASH:
             behaviour = Behaviour(healthy_after_s=1.0, ends_after_s=fault.after_s or 0.05)
         elif fault:

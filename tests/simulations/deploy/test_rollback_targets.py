@@ -249,6 +249,13 @@ def test_a_release_has_not_succeeded_while_its_job_runs(shop):
     assert shop.outcomes() == ["in progress"]
 
 
+def test_a_release_has_failed_if_its_migration_fails_after_a_while(shop):
+    shop.migrated("job1", "web1")
+    shop.migrated("job2-late", "web2")
+    shop.cluster.run(15.0)
+    assert shop.outcomes() == ["succeeded", "failed"]
+
+
 def test_the_rollback_of_a_stopped_application_says_that_it_is_stopped(shop):
     shop.migrated("job1", "web1")
     shop.migrated("job2", "web2")

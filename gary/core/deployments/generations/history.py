@@ -111,17 +111,22 @@ def current_outcome(state: State, view: ClusterView, *, is_replaced: bool = Fals
 
 def _has_run(state: State, slot: Slot, current: list[Promise]) -> bool:
     """Whether a job has completed, or another replica has once been healthy."""
-    assert state.spec is not None
-    service, status = state.services[service_of(slot)], state.exits.last.get(slot)
+    status = state.exits.last.get(slot)
     if status is not None and state.has_completed(slot, status.node):
         return True
-    return any(each.once_healthy for each in current) and (bool(service.schedule) or not is_job(state.spec, service))
+    return any(each.once_healthy for each in current) and not _runs_once(state, slot)
+
+
+def _runs_once(state: State, slot: Slot) -> bool:
+    """Whether the slot is a job without a schedule. Its promise is healthy while it runs, which proves nothing."""
+    assert state.spec is not None
+    service = state.services[service_of(slot)]
+    return is_job(state.spec, service) and not service.schedule
 
 
 def _has_failed(state: State, promise: Promise) -> bool:
-    is_job = (service := state.versions.promised(promise)) is not None and service.is_job
     is_failing = promise.state is PromiseState.FAILING and not promise.reason_code.is_by_operator
-    return is_failing and (is_job or not promise.once_healthy)
+    return is_failing and (_runs_once(state, promise.slot) or not promise.once_healthy)
 
 
 def rollback_targets(state: State) -> list[Generation]:
