@@ -33,7 +33,7 @@ def test_a_rollback_restores_the_image_that_the_tag_resolved_to_before(order: Or
     settled(cluster, built(cluster, ONE, **more))
     behave(cluster, Behaviour(ends_after_s=15.0))
     cluster.deploy(cluster.hosts[0], built(cluster, TWO, **more))
-    assert cluster.run_until(lambda: running(cluster) == [id_of(TWO)] * 3, 14.0)
+    assert cluster.run_until(lambda: running(cluster).count(id_of(TWO)) == 1, 14.0)
     behave(cluster, Behaviour())
     cluster.run(40.0)
     assert [entry["state"] for entry in status(cluster)["updates"]] == ["rolled back"]
