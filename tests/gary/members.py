@@ -400,6 +400,7 @@ class _Advertising(_Collaborator):
     reservations = Reservations({})
     memory_sample = None
     shutdown_epoch = 0
+    is_shutting_down = False
     publish_soon = staticmethod(lambda: None)
     objection = staticmethod(lambda service: "")
 
