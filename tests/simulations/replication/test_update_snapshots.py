@@ -116,6 +116,7 @@ def test_a_failed_automatic_rollback_names_the_restore_that_loses_no_write_of_th
     assert it.run("snapshots shop/web").count("from before") == 1
     it.follow(failure)
     assert live_data(it.home)[0].until_s == float("inf")
+    it.cluster.run(15.0)  # A replica that has crashed during an update must be healthy for 30 s.
     assert it.json("status shop")["state"] == "whole"
 
 
