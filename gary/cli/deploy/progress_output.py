@@ -43,7 +43,8 @@ def progress_page(answer: StatusReply, height: int) -> RenderableType:
 
 def service_summaries(answer: StatusReply) -> list[str]:
     """Return a line for each service with the number of healthy replicas, and how many still run the old version."""
-    healthy = (row for row in displayed_slots(answer) if row["state"] == "healthy")
+    healthy = [row for row in displayed_slots(answer) if row["state"] == "healthy"]
+    counts = Counter(service for service, _ in {(row["service"], row["slot"]) for row in healthy})
     old = Counter(row["service"] for row in healthy if not row["current"])
     jobs = [slot for slot in displayed_slots(answer) if slot.get("job")]
     lines = []
@@ -53,7 +54,7 @@ def service_summaries(answer: StatusReply) -> list[str]:
             lines.append(f"{name}: {state_counts(states).plain}")
             continue
         before = f", {old[name]} still on the old version" if old[name] else ""
-        lines.append(f"{name}: {row['healthy']} of {row['wanted']} healthy{before}")
+        lines.append(f"{name}: {counts[name]} of {row['wanted']} healthy{before}")
     return lines
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
@@ -73,11 +74,15 @@ def worst_outcomes(call: Call, listing: PsReply) -> dict[str, str]:
     best_first = sorted(
         found, key=lambda each: (list(Outcome).index(each.outcome), service_of(each.slot)), reverse=True
     )
-    return {each.application: _phrase(each) for each in best_first if each.outcome is not Outcome.ENDS}
+    worst = {each.application: each for each in best_first if each.outcome is not Outcome.ENDS}
+    services = {(each.application, each.outcome, service_of(each.slot)) for each in found}
+    counts = Counter((app, outcome) for app, outcome, _ in services)
+    return {app: _phrase(each, others=counts[app, each.outcome] - 1) for app, each in worst.items()}
 
 
-def _phrase(worst: Prediction) -> str:
-    return "moves" if worst.outcome is Outcome.MOVES else f"{service_of(worst.slot)} {HEADINGS[worst.outcome]}"
+def _phrase(worst: Prediction, others: int) -> str:
+    more = f" (+{others})" if others else ""
+    return "moves" if worst.outcome is Outcome.MOVES else f"{service_of(worst.slot)}{more} {HEADINGS[worst.outcome]}"
 
 
 def with_present_outcomes(call: Call, answer: DeployReply) -> DeployReply:
@@ -88,8 +93,12 @@ def with_present_outcomes(call: Call, answer: DeployReply) -> DeployReply:
     except (CommandError, AgentUnreachable) as error:
         worse = dict.fromkeys(planned, f"not checked: {error.message}")
     else:
-        rows = (row for loss in losses if loss["kind"] == "node" for row in loss["replicas"])
-        worse = {service_of(row["slot"]): _shortfall(row) for row in rows if row["outcome"] != Outcome.FAILS_OVER}
+        worse = {
+            service_of(row["slot"]): _shortfall(loss["name"], row)
+            for loss in losses
+            for row in loss["replicas"]
+            if loss["kind"] == "node" and row["outcome"] != Outcome.FAILS_OVER
+        }
     checked: list[HostLossRow] = [
         {"service": row["service"], "outcome": row["outcome"], "now": worse.get(row["service"])}
         if row["service"] in planned
@@ -99,8 +108,10 @@ def with_present_outcomes(call: Call, answer: DeployReply) -> DeployReply:
     return {**answer, "host_loss": checked}
 
 
-def _shortfall(row: ReplicaLoss) -> str:
-    return row["reason"] if row["to"] else f"cannot fail over yet: {row['reason']}; 'gary status' shows when it can"
+def _shortfall(lost: str, row: ReplicaLoss) -> str:
+    if row["to"]:
+        return row["reason"]
+    return f"cannot fail over yet: if {lost} is lost, {row['reason']}; 'gary status' shows when it can"
 
 
 def removal_warnings(call: Call, node: str | None) -> Sequence[str]:

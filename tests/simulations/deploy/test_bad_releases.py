@@ -8,6 +8,7 @@ from dataclasses import replace
 import pytest
 
 from gary.cli.deploy.deploy_wait import DeployWatch, Progress
+from gary.cli.deploy.progress_output import service_summaries
 from gary.model.frozen_text import EXITED
 from gary.runtime.memory import Behaviour
 from gary.spec import Dependency, Order, RestartCondition, RestartPolicy, Service, Update
@@ -36,6 +37,8 @@ class Releases(Shop):
         while True:
             status = self.status()
             assert not any(row["reason"].startswith(EXITED) for row in status["slots"] if row["state"] == "healthy")
+            if all(row["state"] == "starting" for row in status["slots"]):
+                assert all(": 0 of " in line for line in service_summaries(status))
             if (progress := watch.judge(status, clock.now)) is not Progress.GOING_ON:
                 return progress
             self.cluster.run(0.5)

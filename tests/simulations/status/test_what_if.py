@@ -12,7 +12,13 @@ from gary.cli.dashboard.spans import spans_by_slot
 from gary.cli.deploy.plan_output import warning_lines
 from gary.cli.setup.uninstalling import protection_warnings
 from gary.cli.status.host_loss_output import host_loss_lines
-from gary.cli.status.protection import CAPACITY_NOT_CHECKED, loss_lines, removal_warnings, with_present_outcomes
+from gary.cli.status.protection import (
+    CAPACITY_NOT_CHECKED,
+    loss_lines,
+    removal_warnings,
+    with_present_outcomes,
+    worst_outcomes,
+)
 from gary.cli.status.what_if_facts import cluster_facts
 from gary.cli.status.what_if_output import loss_page, losses_table
 from gary.model.errors import CommandError
@@ -164,9 +170,17 @@ def test_all_commands_agree_when_three_hosts_become_two():
     cluster.answer(leaver, "leave")
     cluster.run(5.0)
     assert "web/1 stays down: its host is its only voter" in loss_lines(call, "shop")[0]
-    assert "cannot fail over yet" in host_loss_lines(with_present_outcomes(call, first))[1]
+    assert "cannot fail over yet: if n" in host_loss_lines(with_present_outcomes(call, first))[1]
     for mode in (Partition.FAILOVER, Partition.HOLD):
         assert "add a third machine" in host_loss_lines(plan(cluster, database(mode)))[1]
+
+
+def test_ps_counts_the_other_services_that_stay_down():
+    it, spec = Replicated(), database(Partition.HOLD, None)
+    (web,) = spec.services
+    settled(it.cluster, replace(spec, services=(replace(web, name="cron"), web)))
+    call = caller(it.cluster, it.cluster.hosts[0])
+    assert worst_outcomes(call, call(ops.PS)) == {"shop": "cron (+1) stays down"}
 
 
 def test_a_fourth_host_may_go_without_a_warning():
