@@ -38,17 +38,18 @@ from gary.core.deployments.status.full_networks import missing_subnets, missing_
 from gary.core.deployments.status.group_health import GroupHealth
 from gary.core.deployments.status.memory_waits import RoomOf, awaited_bytes
 from gary.core.deployments.status.zone_risks import zone_risks
-from gary.core.deployments.volumes.data_places import tied_to_data
+from gary.core.deployments.volumes.data_places import stopped_slots, stored_data, tied_to_data, where
 from gary.core.deployments.volumes.home_nodes import is_stateful
 from gary.core.host.memory_room import MIB
 from gary.core.host.path_reports import PathReport
 from gary.model.host_faults import Condition, HostFault
-from gary.model.identity import NodeId, Slot, service_of
+from gary.model.identity import NodeId, Slot, index_of, service_of, slot_order
 from gary.model.problem_codes import CERTIFICATE_CODES, ProblemCode, kind_of
 from gary.model.promotion_hints import promotion_hint
 from gary.model.reasons import ReasonCode, describe
 from gary.model.versions import UPGRADE_THAT_NODE, too_old
-from gary.spec import Service
+from gary.spec import Mode, Service
+from gary.spec.stops import as_started
 from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
@@ -150,6 +151,7 @@ def problems(
         *(_of_crash_loops(state, assignments) if state.crash_loops else ()),
         *(problem for group in groups for problem in of_group(state, group, names)),
         *(problem for each in assignments if each.held for problem in _of_held_replica(state, each, groups, names)),
+        *_of_stopped_data(state, view, groups, names),
         *of_backups(state, now_s),
         *(_of_drills(state) if state.drills else ()),
         *_of_jobs(state, view),
@@ -455,13 +457,40 @@ def on_one_node(promises: Iterable[Promise]) -> dict[str, list[NodeId]]:
 def _of_held_replica(
     state: State, assignment: SlotAssignment, groups: Sequence[GroupHealth], names: Naming
 ) -> Iterator[Problem]:
-    # A release starts the service without data, so it must not be suggested while there is a copy or a home.
-    if any((group.has_copies or group.may_home_serve) and assignment.slot in group.slots for group in groups):
+    # A tied replica starts with the slots that have the data, and they have the problem.
+    if not tied_to_data(state, assignment.slot):
+        yield from _of_unreachable_data(state, assignment.slot, "is not running", assignment.places, groups, names)
+
+
+def _of_stopped_data(
+    state: State, view: ClusterView, groups: Sequence[GroupHealth], names: Naming
+) -> Iterator[Problem]:
+    """A service that is stopped or scaled to 0 has no replica that waits, but its data still needs its host."""
+    idle = {name: as_started(each) for name, each in state.services.items() if not each.replicas}
+    if not idle:
         return
-    if tied_to_data(state, assignment.slot):
-        return  # It starts with the slots that have the data, and they have the problem.
-    name, hosts = f"{state.name}/{assignment.slot}", ", ".join(map(names, sorted(assignment.places)))
-    entries = (state.data.group_entries.get(group.id) for group in groups if assignment.slot in group.slots)
+    known = {*stored_data(state), *stopped_slots(state), *state.active_promises, *(f"{name}/1" for name in idle)}
+    for slot in sorted(known, key=slot_order):
+        service, index = idle.get(service_of(slot)), index_of(slot)
+        if service is None or service.mode is Mode.GLOBAL or not index.isdecimal():
+            continue
+        is_surplus = 0 < service.replicas < int(index)
+        is_only_tied = service.name in state.data.sharing and not state.data.has_data(slot)
+        # A group does not list all its stopped slots, so it is recognised by its home.
+        copied = {each.home for each in groups if service.replicate and (each.has_copies or each.may_home_serve)}
+        down = [node for node in where(state, slot) if node not in view.alive and node not in copied]
+        if down and not is_surplus and not is_only_tied:
+            yield from _of_unreachable_data(state, slot, "cannot start", down, groups, names)
+
+
+def _of_unreachable_data(
+    state: State, slot: Slot, effect: str, nodes: Iterable[NodeId], groups: Sequence[GroupHealth], names: Naming
+) -> Iterator[Problem]:
+    # A release starts the service without data, so it must not be suggested while there is a copy or a home.
+    if any((group.has_copies or group.may_home_serve) and slot in group.slots for group in groups):
+        return
+    name, hosts = f"{state.name}/{slot}", ", ".join(map(names, sorted(nodes)))
+    entries = (state.data.group_entries.get(group.id) for group in groups if slot in group.slots)
     holders = " or ".join(sorted(names(node) for entry in entries if entry for node in entry.record.holders))
     first = f", or {holders} with a copy. Only if all are" if holders else ". Only if it is"
     fix = (
@@ -470,7 +499,7 @@ def _of_held_replica(
     )
     if backup_of(state) is not None:
         fix += f". Or take the whole application back to its backup: {shell_command('gary restore {}', state.name)}"
-    title = f"{name} is not running: its data is on {hosts}"
+    title = f"{name} {effect}: its data is on {hosts}"
     yield Problem("", ProblemCode.DATA_UNREACHABLE, "Gary does not start a service without its data", fix, title)
 
 
