@@ -1,6 +1,6 @@
 """``gary rollback``: deploy an earlier generation of an application again."""
 
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -20,6 +20,9 @@ from gary.cli.subcommands import subcommand
 from gary.cli.terminal import confirm, print_stderr, progress_message
 from gary.protocol import operations as ops
 from gary.text.shell_commands import shell_command
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.deploy import DeployReply
 
 
 @subcommand("gary rollback shop", "gary rollback shop 12 --dry-run")
@@ -55,16 +58,25 @@ def rollback(
     _warn_of_old_secrets(plan["old_secrets"], asks=not (yes or as_json or dry_run))
     if dry_run:
         print_changes(plan, as_json, dry_run=True)
+        _warn_of_left_edits(plan, as_json)
         return
     warned = warn_before_change(plan)
     with progress_message(f"rolling back {app}"), explain_ctrl_c(INTERRUPTED_CHANGE, app):
         answer = agent.call(ops.ROLLBACK, app=app, generation=target, expected=plan["from_stamp"])
     print_changes(answer, as_json, dry_run="waits_for" in answer, warned=warned)
+    _warn_of_left_edits(answer, as_json)
     if "waits_for" in answer:
         wait_for_upgrade(answer, detach=detach)
     elif not detach:
         advice = f"To choose another generation, see: {shell_command('gary history {}', app)}"
         wait_and_report(agent, answer, timeout_s, as_json, advice)
+
+
+def _warn_of_left_edits(answer: "DeployReply", as_json: bool) -> None:
+    if "left_edits" in answer and not as_json:
+        from gary.cli.uploads.left_edits import rollback_warnings
+
+        print_stderr(*rollback_warnings(answer["left_edits"]))
 
 
 def _warn_of_old_secrets(names: list[str], *, asks: bool) -> None:

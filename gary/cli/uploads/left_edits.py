@@ -67,15 +67,28 @@ class EditReport:
             print_stderr(*warning_lines(app, row, self.copies[row["path"]]))
 
 
+def rollback_warnings(rows: Iterable[LeftEdits]) -> Iterator[str]:
+    """There is no local copy of the earlier files, so these lines offer no commands."""
+    for row in rows:
+        yield f"warning: the rollback's changes to {shown_path(row['path'])} stay behind, because {row['reason']}"
+        if any(edit["name"] != "." for edit in row["edits"]):
+            yield from _edit_lines(row)
+
+
+def _edit_lines(row: LeftEdits) -> Iterator[str]:
+    shown = row["edits"][:_SHOWN_MAX]
+    for edit in shown:
+        conflict = f" (also changed on {row['node_name']})" if edit["is_conflict"] else ""
+        yield f"  {edit['change']:7} {_name(edit['name'])}{conflict}"
+    if shown and row["count"] > len(shown):
+        yield f"  and {row['count'] - len(shown)} more"
+
+
 def warning_lines(app: str, row: LeftEdits, copy: OwnCopy) -> list[str]:
     lines = [f"warning: your edits in {shown_path(row['path'])} stay behind, because {row['reason']}"]
     slot, is_file = f"{app}/{row['slot']}", copy.imprint.startswith(FILE)
     shown = [(_name(edit["name"]), edit) for edit in row["edits"][:_SHOWN_MAX] if not is_file]
-    lines += [
-        f"  {edit['change']:7} {name}" + (f" (also changed on {row['node_name']})" if edit["is_conflict"] else "")
-        for name, edit in shown
-    ]
-    lines += [f"  and {row['count'] - len(shown)} more"] if shown and row["count"] > len(shown) else []
+    lines += () if is_file else _edit_lines(row)
     if row["cause"] == _NOT_RESTARTED:
         return [*lines, f"To apply them, run: {shell_command('gary restart {}', slot.rpartition('/')[0])}"]
     if row["cause"] not in _COPYABLE:

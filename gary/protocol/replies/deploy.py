@@ -103,8 +103,9 @@ class DeployDetails(TypedDict, total=False):
     # Gary 0.17 postpones a deploy until these nodes are upgraded.
     waits_for: list[str]
     needs: list[str]
-    # Added by the client
+    # Added by the client, except in a rollback
     left_edits: list[LeftEdits]
+    # Added by the client
     images: list[PinnedImage]
     moved_tags: list[MovedTag]
     has_large_files: bool

@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+import io
 from dataclasses import replace
 from typing import Any
 
 import pytest
 
 from gary.core.deployments.volumes.initial_contents import edited_sources, with_versions
-from gary.spec import Constraint, Dependency, Mount, Payload, Service, Spec, to_json
+from gary.spec import Constraint, Dependency, Mount, Payload, Service, Spec, fingerprint, to_json
 from gary.spec.host_data import EMPTY
 from gary.spec.upload_modes import hash_modes
 from simulations.cluster import Cluster
 from tests.simulations.replication.test_data_coverage import Shop, compose
+from tests.simulations.simulated_cli import run_gary
 from tests.simulations.support import is_whole, replace_with_release
 from tests.simulations.volumes.test_initial_contents import (
     DATA,
@@ -95,7 +97,7 @@ def test_a_rollback_says_that_the_hosts_own_checkout_stays_and_no_deploy_changes
         deploy(cluster, shop(with_modes(version, "a")))
     assert deploy(cluster, shop(with_modes("file:2", "b")), at=2)["generation"] == 2
     answer = cluster.answer(cluster.hosts[0], "rollback", {"app": "shop"})
-    assert f"./data is not rolled back, and keeps its files on {cluster.hosts[0].name}" in str(answer["notes"])
+    assert (answer["generation"], [row["cause"] for row in answer["left_edits"]]) == (2, ["checkout"])
 
 
 def test_a_directory_gets_its_first_files_and_loses_its_last() -> None:
@@ -157,8 +159,37 @@ def test_a_rollback_undoes_an_edit_unless_the_service_has_written_since(kind: st
     deploy(cluster, shop(beside(f"{kind}2")))
     assert on_disks(cluster) == [{DATA: f"{kind}2"}]
     home(cluster).files.own[DATA] = f"{kind}written"
-    run(cluster, "rollback")
-    assert on_disks(cluster) == [{DATA: f"{kind}written"}]
+    before = containers(cluster)
+    for options in (["--dry-run"], []):
+        code, output = run_gary(cluster, cluster.hosts[0], "rollback", "shop", *options, errors=(said := io.StringIO()))
+        assert (code, output.splitlines()[0]) == (0, "shop: nothing to change")
+        assert f"changes to ./data stay behind, because it has been written on {home(cluster).name}" in said.getvalue()
+    assert (on_disks(cluster), containers(cluster)) == ([{DATA: f"{kind}written"}], before)
+
+
+def test_a_rollback_changes_the_rest_and_restarts_no_reader_of_a_written_path() -> None:
+    def spec(version: str) -> Spec:
+        reader = Service("reader", image="img", mounts=(replace(beside("", "data/conf"), read_only=True),))
+        return Spec("shop", (reader, *shop(beside(f"tree:{version}"), environment=(("V", version),)).services))
+
+    cluster = cluster_with_data()
+    for version in ("1", "2"):
+        deploy(cluster, spec(version))
+    home(cluster).files.own[DATA] = "tree:written"
+    answer: Any = cluster.answer(cluster.hosts[0], "rollback", {"app": "shop"})
+    (change,) = (row for row in answer["changes"] if row["action"] != "keep")
+    assert (change["service"], "files" in change["detail"], answer["kept_mounts"]) == ("web", False, ["data"])
+
+
+def test_a_rollback_to_the_same_files_changes_nothing_and_one_host_may_take_what_another_keeps() -> None:
+    cluster = cluster_with_data()
+    for version in ("tree:1", "tree:2", "tree:1"):
+        deploy(cluster, shop(beside(version), replicas=2))
+    assert cluster.answer(cluster.hosts[0], "rollback", {"app": "shop", "generation": 1})["generation"] == 3
+    home(cluster, "web/1").files.own[DATA] = "tree:written"
+    answer: Any = cluster.answer(cluster.hosts[0], "rollback", {"app": "shop", "generation": 2})
+    assert [row["slot"] for row in answer["left_edits"]] == ["web/1"]
+    assert cluster.run_until(lambda: {DATA: "tree:2"} in on_disks(cluster), 60.0, 0.5)
 
 
 def test_an_edit_arrives_after_a_move_and_a_release_starts_with_it() -> None:
@@ -236,8 +267,8 @@ def test_a_directory_on_an_older_host_is_edited_only_after_its_upgrade() -> None
 
 
 def test_a_replicated_directory_gets_edits_also_after_a_failover_until_it_is_written() -> None:
-    def edited(version: str) -> Spec:
-        spec = compose(web=["./site:/site"])
+    def edited(version: str, image: str = "web") -> Spec:
+        spec = compose(web={"image": image, "volumes": ["./site:/site"]})
         (web,) = spec.services
         mount = replace(web.mounts[0], imprint=version, payload=Payload.of(version.encode()))
         return replace(spec, services=(replace(web, mounts=(mount,)),))
@@ -248,12 +279,21 @@ def test_a_replicated_directory_gets_edits_also_after_a_failover_until_it_is_wri
         (store,) = host.agent.here.replicator.live_stores(id)
         return host.data.live(store).imprints
 
+    def web() -> Service:
+        (state,) = (each.state for each in it.host_of("web").agent.deployments.values() if each.name == "shop")
+        return state.services["web"]
+
     it = Shop()
     for version in ("tree:1", "tree:2"):
         it.up(edited(version))
     it.lose_host_of("web")
     assert list(live().values()) == ["tree:2"]
-    it.up(edited("tree:3"))
+    earlier = fingerprint(web())
+    it.up(edited("tree:3", "web2"))
     assert list(live().values()) == ["tree:3"]
     live().update(dict.fromkeys(live(), "tree:written"))
-    assert it.up(edited("tree:4"))["kept_mounts"] == ["site"]
+    answer = it.up(edited("tree:4", "web2"))
+    assert (answer["generation"], answer["kept_mounts"]) == (3, ["site"])
+    # The snapshot from before the update names the earlier version, so a restore needs exactly that one.
+    it.ask("rollback")
+    assert it.cluster.run_until(lambda: it.becomes_whole() and fingerprint(web()) == earlier, 30.0, 1.0)

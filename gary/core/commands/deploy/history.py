@@ -11,7 +11,7 @@ from gary.core.commands.deploy.generations import change
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import check_is_application
 from gary.core.commands.replies import status_json
-from gary.core.commands.volumes.mounts.edits import rollback_notes
+from gary.core.commands.volumes.mounts.rolled_back_edits import plan_edits
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations import history, releases
@@ -82,23 +82,29 @@ async def rollback(here: CommandedNode, command: Command, deployment: Deployment
     assert state.spec is not None
     assert state.effective is not None
     stamp, listing = status_json.stamp(state.effective), shell_command("gary history {}", state.name)
+    message = f"cannot roll back {state.name}: it has just been changed"
+    just_changed = CommandError(ErrorCode.CONFLICT, message, f"nothing was rolled back; see '{listing}'")
     if command["expected"] not in (None, stamp):
-        message = f"cannot roll back {state.name}: it has just been changed"
-        raise CommandError(ErrorCode.CONFLICT, message, f"nothing was rolled back; see '{listing}'")
+        raise just_changed
     try:
         target = _target(state, command["generation"], f"'{listing}' lists the generations")
         spec = restored_specs.with_unfinished_restore(state, rolled_back(state, target))
-        encode(spec)
+        edits = await plan_edits(here, deployment, spec)
+        encode(spec := edits.spec)
     except SpecError as error:
         message = f"cannot roll back {state.name}: {error}"
         raise CommandError(ErrorCode.CONFLICT, message, "deploy the earlier Compose file instead") from error
+    if here.deployments.get(deployment.id) is not deployment or deployment.state.effective != state.effective:
+        raise just_changed
     plan: DeployDetails = {
         "to_generation": state.number(target),
         "from_stamp": stamp,
         "old_secrets": old_secrets(state.spec, spec),
         "done_jobs": list(done_jobs(state, target)),
     }
-    notes = [*_job_notes(state, spec, plan), *rollback_notes(state, spec, here.cluster.display_name)]
+    if edits.left:
+        plan["left_edits"], plan["kept_mounts"] = edits.left, sorted({row["path"] for row in edits.left})
+    notes = [*_job_notes(state, spec, plan), *edits.notes]
     answer = await change(here, deployment, spec, command, plan)
     return {**answer, "notes": [*answer["notes"], *notes]}
 

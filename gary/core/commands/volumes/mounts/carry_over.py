@@ -91,7 +91,7 @@ def slots_writing(state: State, mount: Mount, homes: Mapping[Slot, NodeId]) -> d
     for slot in sorted({*state.current_replicas, *state.active_promises, *stored_data(state)}):
         if service_of(slot) in names:
             nodes = [homes.get(each) or home_of(state, each) for each in (slot, *slots_on_same_host(state, slot))]
-            nodes += [promise.node for promise in state.active_promises.get(slot, ())]
+            nodes += [each.node for each in state.active_promises.get(slot, ()) if not state.data.is_superseded(each)]
             found = dict.fromkeys(filter(None, nodes), slot) | found
     return dict(sorted(found.items()))
 

@@ -6,13 +6,13 @@ service's data. The host checks that again before each start (``gary.uploads.edi
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum, auto
 from typing import Final
 
 from gary.core.commands.node_names import listed
-from gary.core.commands.volumes.mounts.carry_over import slots_writing, writable_relative_mounts
+from gary.core.commands.volumes.mounts.carry_over import writable_relative_mounts
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.volumes.initial_contents import is_checkout, is_version, later_versions, version_of
 from gary.core.volumes.path_search import OTHER
@@ -85,21 +85,6 @@ def _has_new_contents(before: Mount, mount: Mount) -> bool:
 def _may_have_new_modes(before: Mount, mount: Mount) -> bool:
     is_same = before.payload is not None and mount.imprint == before.imprint
     return is_same and modes_of(mount) not in ("", modes_of(before))
-
-
-def rollback_notes(state: State, target: Spec, name: Callable[[NodeId], str]) -> Iterator[str]:
-    """Yield a note for each path that a rollback to ``target`` leaves as the user has edited it on a host."""
-    earlier = writable_relative_mounts(target)
-    for path, mount in writable_relative_mounts(state.spec).items():
-        if path not in earlier:
-            continue
-        if hosts := [name(node) for node in slots_writing(state, mount, {}) if is_checkout(state, mount, node)]:
-            cause = f"on {listed(sorted(hosts))}, because it was deployed from the checkout there"
-        elif IN_PLACE + mount.imprint in mount.replaces and earlier[path].imprint != mount.imprint:
-            cause = "because it was edited on its host"
-        else:
-            continue
-        yield f"{shown_path(path)} is not rolled back, and keeps its files {cause}"
 
 
 def uploaded_versions(state: State, mount: Mount) -> tuple[str, ...]:

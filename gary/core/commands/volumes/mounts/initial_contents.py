@@ -116,6 +116,21 @@ def relative_mounts_to_search(old: Spec | None, spec: Spec) -> list[Mount]:
     return [mount for path, mount in writable_relative_mounts(spec).items() if path not in known]
 
 
+def with_uploads(spec: Spec, chosen: Mapping[str, Mount]) -> Spec:
+    """Return ``spec`` with the upload of the ``chosen`` mount of each writable relative path."""
+
+    def with_seed(service: Service, mount: Mount) -> Mount:
+        seed = chosen.get(mount.beside)
+        if seed is not None and has_initial_contents(service, mount):
+            return replace(mount, payload=seed.payload, imprint=seed.imprint, replaces=seed.replaces)
+        # A service that only reads the path, or a part of it, restarts with each edit too.
+        around = (each for each in chosen.values() if mount.beside and is_within(mount.source, each.source))
+        seed = seed or max(around, key=lambda each: len(each.source), default=None)
+        return mount if seed is None or mount.payload else replace(mount, replaces=seed.replaces)
+
+    return with_mounts(spec, with_seed)
+
+
 def plan_initial_contents(state: State, spec: Spec, found: PathSearchResult, hosts: Hosts, plan: MountPlan) -> Spec:
     """Choose the initial contents of each writable relative bind mount, add to ``plan``, and return the spec to deploy.
 
@@ -136,17 +151,7 @@ def plan_initial_contents(state: State, spec: Spec, found: PathSearchResult, hos
         if chosen[path] is before and not (state.is_failing and before.imprint == mount.imprint):
             plan.needless = sorted({*plan.needless, path})
     chosen |= {path: _with_replaced(state, chosen[path], found, hosts) for path in fresh}
-
-    def with_seed(service: Service, mount: Mount) -> Mount:
-        seed = chosen.get(mount.beside)
-        if seed is not None and has_initial_contents(service, mount):
-            return replace(mount, payload=seed.payload, imprint=seed.imprint, replaces=seed.replaces)
-        # A service that only reads the path, or a part of it, restarts with each edit too.
-        around = (each for each in chosen.values() if mount.beside and is_within(mount.source, each.source))
-        seed = seed or max(around, key=lambda each: len(each.source), default=None)
-        return mount if seed is None or mount.payload else replace(mount, replaces=seed.replaces)
-
-    spec = with_mounts(spec, with_seed)
+    spec = with_uploads(spec, chosen)
     if fresh:
         coming = replace(state, specs={Generation("", 0, "0"): spec})
         _check_all_hosts_replied(spec, fresh, found, hosts)

@@ -74,12 +74,26 @@ def _is_left(own: str, last: str, previous: str, on_host: str) -> bool:
 
 async def left_edits(here: CommandedNode, command: Command, deployment: Deployment) -> LeftEditsReply:
     """``files``, ``modes`` and ``identity`` describe the user's copy, as in ``InspectedUpload``."""
-    state, imprint, modes = deployment.state, command["imprint"], command["modes"] or ""
     mount = deployed_mount(deployment, command["path"])
     with rejecting_invalid_arguments():
         own = None if command["files"] is None else read(dict[str, str], command["files"], "files")
+    imprint, modes = command["imprint"], command["modes"] or ""
+    return {"hosts": await find_left_edits(here, deployment, mount, imprint, modes, own, command["identity"])}
+
+
+async def find_left_edits(
+    here: CommandedNode,
+    deployment: Deployment,
+    mount: Mount,
+    imprint: str,
+    modes: str,
+    own: Files | None,
+    identity: str | None = None,
+) -> list[LeftEdits]:
+    """Return what each host of the deployed ``mount`` lacks of the version with these hashes and the files ``own``."""
+    state = deployment.state
     hosts = await inspect_hosts(here, deployment, mount, imprint)
-    blocked = dict(_obstacles(state, mount, imprint, modes, command["identity"], hosts))
+    blocked = dict(_obstacles(state, mount, imprint, modes, identity, hosts))
     is_uploaded = imprint == mount.imprint and modes in ("", modes_of(mount))
     versions = None
     if blocked and own is not None:
@@ -104,7 +118,7 @@ async def left_edits(here: CommandedNode, command: Command, deployment: Deployme
             edits, is_left = [], why is Obstacle.NOT_RESTARTED or is_edited
         if is_left:
             rows.append(_row(state, mount, node, here.cluster.display_name(node), why, edits))
-    return {"hosts": rows}
+    return rows
 
 
 async def list_upload(here: CommandedNode, command: Command, deployment: Deployment) -> ListUploadReply:
