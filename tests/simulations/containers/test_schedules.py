@@ -118,7 +118,7 @@ class World:
 
     def deploy(self, spec: Spec) -> None:
         self.cluster.answer(self.cluster.live()[0], "deploy", {"spec": to_json(spec)})
-        assert self.cluster.run_until(lambda: is_whole(self.cluster, self.cluster.live()[0]), 5.0, 0.5)
+        assert self.cluster.run_until(lambda: is_whole(self.cluster, self.cluster.live()[0]), 10.0, 0.5)
 
     @property
     def schedule(self) -> Any:

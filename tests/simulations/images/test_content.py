@@ -168,7 +168,7 @@ def test_a_node_that_cannot_get_the_image_hands_over_the_slot_and_reports_why() 
     cluster.hosts[0].content_store.damages = True
     cluster.deploy(cluster.hosts[0], built(cluster, ONE, 2))
     why = f"cannot get the image img: {cluster.hosts[0].name}: the received data does not match its digest"
-    assert cluster.run_until(lambda: why in reasons(cluster), 15.0)
+    assert cluster.run_until(lambda: why in reasons(cluster), 15.0, 0.001)  # The handover follows within milliseconds.
     assert cluster.run_until(lambda: runs(cluster, 2, cluster.hosts[:1]), 15.0)
     cluster.run(5.0)
     assert "does not match its digest" in status(cluster)["images"][0]["reason"]
