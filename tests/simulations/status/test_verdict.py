@@ -63,7 +63,8 @@ def test_a_stopped_application_needs_attention_while_its_data_is_on_a_host_that_
 @pytest.mark.long
 def test_a_stopped_application_is_not_told_to_release_data_of_which_there_is_a_copy():
     it = Shop()
-    it.up(compose(db=["data:/data"], web=["data:/data", "more:/more"], reader=["data:/data:ro"]))
+    held = {"volumes": ["data:/data"], "x-gary": {"partition": "hold"}}
+    it.up(compose(db=held, web=held, reader=["data:/data:ro"]))
     home = it.host_of("db")
     it.ask("stop")
     it.cluster.run(15.0)
