@@ -17,6 +17,7 @@ from xml.etree import ElementTree
 
 from gary.backups.unfinished_repository import READ_BYTES_MAX
 from gary.spec.repositories import CERTIFICATE, Repository
+from gary.text.shell_commands import shell_command
 from gary.volumes.errors import DataError
 
 _TIMEOUT_S: Final = 20.0
@@ -29,7 +30,7 @@ class SftpFiles:
     def __init__(self, repository: Repository, run: Callable[[Sequence[str]], Awaitable[str]]) -> None:
         address = repository.address
         path = urlsplit(address).path[1:] if address.startswith("sftp://") else address.split(":", 2)[2]
-        self._enter = f"cd {posixpath.join('.', path)}"
+        self._enter = shell_command("cd {}", posixpath.join(".", path))
         self._run = run
 
     async def entries(self, folders: Sequence[str]) -> list[str]:
@@ -39,7 +40,7 @@ class SftpFiles:
         return (await self._run([self._enter, f"get {path} /scratch/fetched", "!cat /scratch/fetched"])).encode()
 
     async def remove(self, path: str) -> None:
-        await self._run([self._enter, f"rm {path}"])
+        await self._run([self._enter, shell_command("rm {}", path)])
 
 
 class S3Files:

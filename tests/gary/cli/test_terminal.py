@@ -31,6 +31,7 @@ ESCAPED = r"é\x1b[2J\x9b\x7f\u202e\udcff\nforged[/x]"
 WRITERS = {
     *("print", "input", "pprint", "getpass", "print_exc", "print_exception", "sys.stdout", "sys.stderr"),
     *("sys.__stdout__", "sys.__stderr__", "Console", "EscapingConsole", "get_console", "from_markup", "from_ansi"),
+    "sys.excepthook",
     *(f"typer.{name}" for name in ("echo", "secho", "echo_via_pager", "prompt", "confirm", "progressbar")),
 }
 NEED_CONSOLE = {"Live", "Progress"}
