@@ -96,9 +96,23 @@ def test_a_service_with_data_stays_down_after_a_failed_hook_until_a_rollback_has
     shop.deploy("bad")
     assert not shop.becomes_whole()
     assert (shop.cluster.running(), growth(shop.cluster, 30.0)) == ({}, [])
+    (update,) = shop.cluster.answer(shop.cluster.live()[0], "status", {"app": "shop"})["updates"]
+    assert (update["service"], update["state"], update["under_way"]) == ("web", "paused", False)
+    assert update["reason"].startswith("web-pre-start-2/1 has failed")
     shop.cluster.answer(shop.cluster.live()[0], "rollback", {"app": "shop"})
     assert shop.becomes_whole()
     assert not shop.overlaps
+
+
+def test_an_update_is_paused_if_a_hook_before_the_last_one_has_failed():
+    shop = Shop()
+    for host in shop.cluster.hosts:
+        host.engine.behave("prepare", Behaviour(ends_after_s=3.0, exit_code=1))
+    shop.deploy("2")
+    shop.cluster.run(20.0)
+    updates = shop.cluster.answer(shop.cluster.live()[0], "status", {"app": "shop"})["updates"]
+    assert {each["state"] for each in updates} == {"paused"}
+    assert all(each["reason"].startswith("web-pre-start-1/1 has failed") for each in updates)
 
 
 def test_no_hook_runs_beside_its_service_after_a_failover():

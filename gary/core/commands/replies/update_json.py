@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
+from gary.core.deployments.containers.dependencies import failed_dependency
 from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
@@ -80,7 +81,8 @@ def _update(state: State, view: ClusterView, service: Service) -> UpdateRow:
     failed, rollback = failed_updates(state, view, service), state.updates.rolled_back.get(service.name)
     reason = f"{failed[0].slot}: {failed[0].reason}" if failed else ""
     is_paused = is_halted(state, view, service) and due_rollback(state, view, service) is None
-    is_under_way = not is_paused and _has_update_in_progress(state, view, service)
+    blocker = _blocker(state, view, service)
+    is_under_way = not (is_paused or blocker) and _has_update_in_progress(state, view, service)
     if rollback is not None:
         kept = (
             p for slot, promises in state.active_promises.items() if service_of(slot) == service.name for p in promises
@@ -88,14 +90,24 @@ def _update(state: State, view: ClusterView, service: Service) -> UpdateRow:
         is_back = all(state.versions.is_current(p) and p.once_healthy for p in kept if p.node in view.alive)
         phase = "rolled back" if is_back else "rolling back"
         reason = rollback.reason + (f"; the previous version also fails: {reason}" if failed else "")
+        reason += f"; {blocker}" if blocker else ""
     elif is_paused:
         phase = "paused"
         if plan(state, service).failure_action is FailureAction.ROLLBACK:
             reason += "; cannot roll back automatically: use 'gary rollback'"
+    elif blocker:
+        phase, reason = "paused", blocker
     else:
         phase = "failed" if failed and not is_under_way else "updating"
     row: UpdateRow = {"service": service.name, "state": phase, "reason": reason, "under_way": is_under_way}
     return {**row, "has_crashed": True} if any(status.has_crashed for status in failed) else row
+
+
+def _blocker(state: State, view: ClusterView, service: Service) -> str:
+    """Return why the update cannot go on, if a replica waits for a slot that has failed and will not run again."""
+    own = (promise for promise in state.promises if service_of(promise.slot) == service.name)
+    waits = any(each.reason_code is ReasonCode.WAITING_FOR_SLOT and each.node in view.alive for each in own)
+    return f"{slot} has failed" if waits and (slot := failed_dependency(state, view, service)) else ""
 
 
 def _has_update_in_progress(state: State, view: ClusterView, service: Service) -> bool:

@@ -17,7 +17,7 @@ from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.view_cache import cached_per_view
 from gary.core.deployments.volumes.home_nodes import slots_on_same_host
 from gary.model.identity import Slot, index_of, service_of
-from gary.model.reasons import ReasonCode, waiting_for
+from gary.model.reasons import ReasonCode, awaits_dependencies, waiting_for
 from gary.runtime.base import ContainerState
 from gary.spec import Condition, Dependency, Mode, Service
 from gary.spec.hooks import exclusive_hook, owner_of
@@ -74,6 +74,17 @@ def _all_unmet(state: State, view: ClusterView, name: str) -> dict[str, str]:
                 found[dependency.service] = reason
                 break
     return found
+
+
+def failed_dependency(state: State, view: ClusterView, service: Service) -> Slot:
+    """Return a slot that has failed for good, and that ``service`` waits for directly or through others; else empty."""
+    names = list(_all_unmet(state, view, service.name))
+    for name in names:
+        names += [each for each in _all_unmet(state, view, name) if each not in names]
+    slots = (each for each in current_slots(state, view) if service_of(each) in names)
+    holders = (assignment_of(state, view, each).holder for each in slots)
+    statuses = (state.exits.status_of(each) for each in holders if each and state.versions.is_current(each))
+    return next((each.slot for each in statuses if each and each.reason and not awaits_dependencies(each.reason)), "")
 
 
 def awaited_before_update(state: State, view: ClusterView, slot: Slot) -> str:
