@@ -11,6 +11,9 @@ from gary.volumes.base import DataKind, DataMount
 from simulations.content.host_data import key_of, written_keys
 from simulations.host import Host
 
+TMPFS = "/mnt/tmpfs"
+"""As on a real host, the result omits the directories in memory, unless they are missing."""
+
 
 def inspect_directories(host: Host, request: InspectDirectories, now: float) -> dict[DataMount, Directory]:
     anonymous = (mount for slot in request.anonymous for mount in _anonymous_mounts(host, request, slot, now))
@@ -20,6 +23,7 @@ def inspect_directories(host: Host, request: InspectDirectories, now: float) -> 
     found = {
         mount: replace(_directory(host, key), is_replicated=any(is_within(key, root) for root in replicated))
         for mount, key in keys.items()
+        if not (is_within(key, TMPFS) and key in host.files.own)
     }
     return {mount: each for mount, each in found.items() if not each.is_replicated or mount.kind is DataKind.PATH}
 

@@ -12,6 +12,7 @@ from gary.core.deployments.volumes.initial_contents import (
     edited_around,
     edited_sources,
     enclosing_mounts,
+    required_paths,
     seedable,
     uploaded_path,
     with_versions,
@@ -109,7 +110,8 @@ class MountPreparer:
             waits = not only_creates and not is_one_off(slot) and deployment.data_gate.lack(slot, request.service)
             ended("" if waits else reason)
 
-        deployment.data_gate.check({slot: request.service}, partial(if_wanted, prepare, request), refused)
+        required = required_paths(state, here.node, slot, request.service) if request.replicated is None else ()
+        deployment.data_gate.check({slot: request.service}, partial(if_wanted, prepare, request), refused, required)
 
     def _prepare(
         self,

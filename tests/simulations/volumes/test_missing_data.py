@@ -1,18 +1,24 @@
 """A service waits while the disk lacks its data, whatever the document says."""
 
+from dataclasses import replace
+
 import pytest
 
 from gary.core.io.effects import CreateContainer, StartContainer
 from gary.model.errors import CommandError
+from gary.runtime.memory import Behaviour
 from gary.spec import Mode, Mount, MountType, Partition
 from gary.spec.host_data import EMPTY
+from gary.spec.limits import CREATE_HOST_PATH
 from simulations.checkers.base import Checker
+from simulations.content.directories import TMPFS
 from tests.simulations.disk_changes import delete, unmount
 from tests.simulations.replicated import OFTEN
 from tests.simulations.support import app, asked, cluster_of, growth, long, replace_with_release, settled
 
 VOLUME = Mount(MountType.VOLUME, "data", "/data")
 PATH = Mount(MountType.BIND, "/mnt/disk", "/data")
+RELATIVE = Mount(MountType.BIND, f"{TMPFS}/site", "/data", beside="site")
 ANONYMOUS = Mount(MountType.VOLUME, "", "/data")
 
 
@@ -76,6 +82,41 @@ def test_a_service_whose_data_was_deleted_waits_until_an_empty_start_is_accepted
     assert it.serves()
     assert not it.problems()
     assert (PATH.source in it.home.files.own, len(it.home.data.contents[it.key])) == (True, 1)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "mount",
+    [RELATIVE, replace(RELATIVE, source="/srv/site", flags=(CREATE_HOST_PATH,))],
+    ids=["in memory", "create_host_path"],
+)
+def test_a_relative_mount_that_is_not_created_again_is_missing_data(mount):
+    it = Shop(database(mount))
+    restore = it.pruned()
+    assert it.waits()
+    restore()
+    assert it.serves()
+    assert "data_missing" not in it.problems()
+    it.do("accept", slot="web/1")
+    it.pruned()
+    assert it.waits()
+    assert not growth(it.cluster, 10.0)
+    assert it.do("accept", slot="web/1", empty=True)["accepted"][0]["code"] == "data_missing"
+    assert it.serves()
+    assert not it.problems()
+
+
+@pytest.mark.long
+def test_a_healthy_replica_does_not_show_why_an_earlier_start_failed():
+    it = Shop()
+    it.do("stop")
+    it.home.engine.behave(database().services[0].image, Behaviour(refusal="no such device"))
+    it.do("start")
+    it.cluster.run(30.0)
+    assert "no such device" in it.do("status")["slots"][0]["reason"]
+    it.home.engine.behave(database().services[0].image, Behaviour())
+    assert it.cluster.run_until(lambda: it.do("status")["state"] == "whole", 90.0, 1)
+    assert it.do("status")["slots"][0]["reason"] == ""
 
 
 @pytest.mark.long

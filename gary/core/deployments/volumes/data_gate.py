@@ -12,7 +12,7 @@ because its group checks the store.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Iterator, Mapping, Set
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Set
 from dataclasses import replace
 from typing import Final, TypeVar
 
@@ -67,6 +67,8 @@ class DataGate:
         self._findings = {each for each in own if not (each.is_about_container or each.is_about_domain)}
         self._missing: dict[DataMount, Directory] = {}
         """What the last look has found in the place of data that is gone."""
+        self._required: list[DataMount] = []
+        """The paths that containers cannot start without, while they wait for a look."""
         self._ignored = IgnoredDirectories(here.node)
         self.writes = WriteWatch(id, here)
         self._unadopted: list[Slot] = []
@@ -111,17 +113,32 @@ class DataGate:
         known = self._known_mounts({slot: service}).items()
         return any(each.has_data and mount.kind is not DataKind.PATH for mount, each in known)
 
-    def check(self, services: Services, passed: Callable[[], None], refused: Callable[[str], None]) -> None:
-        """Look at the disk now, and call ``passed`` if the slots have all the data that this host had for them."""
+    def check(
+        self,
+        services: Services,
+        passed: Callable[[], None],
+        refused: Callable[[str], None],
+        paths: Collection[str] = (),
+    ) -> None:
+        """Look at the disk now, and call ``passed`` if the slots have all the data that this host had for them.
 
-        def looked(_: None) -> None:
-            if lack := next(filter(None, map(self.lack, services, services.values())), None):
+        ``paths`` count as data even without a record of files in them, because the host will not create them again.
+        """
+        required = [DataMount(DataKind.PATH, path, "") for path in paths]
+
+        def looked(error: str | None) -> None:
+            for mount in required:
+                self._required.remove(mount)
+            if error is not None:
+                refused(error)
+            elif lack := next(filter(None, map(self.lack, services, services.values())), None):
                 refused(lack.reason.removeprefix(DATA_MISSING))
             else:
                 passed()
 
-        if self._known_mounts(services):
-            self.look().then(looked, refused)
+        if required or self._known_mounts(services):
+            self._required += required
+            self.look().then(looked, looked)
         else:
             passed()
 
@@ -279,6 +296,10 @@ class DataGate:
     def _compare(self, mount: DataMount, known: KnownDirectory | None, seen: Directory) -> None:
         state, slot = self._sync.state, self._user_of(mount)
         assert state.effective is not None
+        is_unrecorded = known is None or not (known.has_data or known.is_given_up)
+        if is_unrecorded and seen.contents is Contents.MISSING and mount in self._required:
+            known = record_of(state.effective.instance, mount, seen, may_be_written=True)
+            self._remember(mount, known)
         change = compare(known, seen, was_removed=known.instance not in state.instances) if known else Change.NONE
         if change is Change.MISSING or (known and known.has_data and seen.contents is Contents.SILENT):
             self._missing[mount] = seen

@@ -38,6 +38,13 @@ def seedable(state: State, node: NodeId, slot: Slot, service: Service) -> frozen
     return frozenset(source for source in wanted if not any(is_within(path, source) for path in had))
 
 
+def required_paths(state: State, node: NodeId, slot: Slot, service: Service) -> list[str]:
+    """Return the sources of the writable relative mounts that must exist on ``node``, as they are not ``seedable``."""
+    own = {mount.source for mount in service.mounts if has_initial_contents(service, mount)}
+    required = own - seedable(state, node, slot, service) if own else ()
+    return sorted(source for source in required if not is_replicated_path(state, source))
+
+
 def enclosing_mounts(state: State, node: NodeId, slot: Slot, service: Service) -> tuple[Mount, ...]:
     """Return other services' uninitialized mounts that contain a path that ``service`` reads or writes.
 

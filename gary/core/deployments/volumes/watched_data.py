@@ -18,7 +18,7 @@ from gary.core.deployments.volumes.data_mounts import place_of
 from gary.core.deployments.volumes.data_places import has_any_data, is_abandoned, where
 from gary.model.identity import NodeId, Slot, is_one_off_name, service_of
 from gary.spec import Mount, Partition, Service, caches, has_home, sources
-from gary.spec.host_data import is_anonymous, is_within, source_of, written_data
+from gary.spec.host_data import has_initial_contents, is_anonymous, is_within, source_of, written_data
 from gary.spec.limits import CREATE_HOST_PATH
 from gary.volumes.base import DataKind, DataMount
 
@@ -83,7 +83,10 @@ def _lasting(state: State, service: Service) -> Iterator[Mount]:
     is_cache = current.partition is Partition.HEAL and current.replicate is None and not is_one_off
     caches = sources(current) if is_cache else ()
     for mount in written_data(replace(service, same_everywhere=()) if service.same_everywhere else service):
-        if source_of(mount) not in caches and CREATE_HOST_PATH not in mount.flags:
+        is_created = CREATE_HOST_PATH in mount.flags and not (
+            has_initial_contents(service, mount) and has_home(current)
+        )
+        if source_of(mount) not in caches and not is_created:
             yield mount
 
 
