@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 from dataclasses import replace
 
 import pytest
@@ -264,3 +265,36 @@ def test_the_rollback_of_a_stopped_application_says_that_it_is_stopped(shop):
     assert (code, output.splitlines()[-1]) == (0, "shop: stopped; to start it, run: gary start shop")
     shop.run("start")
     assert (shop.images(), shop.jobs_run) == (["web1"], ["job1", "job2"])
+
+
+@pytest.mark.parametrize("stopped_s", [0.0, PROVEN_S], ids=["running", "stopped"])
+def test_a_release_that_crashed_once_before_its_hotfix_is_passed_over(shop, stopped_s):
+    shop.web("web1")
+    shop.web("web2-late", wait_s=40.0)
+    if stopped_s:
+        shop.run("stop", stopped_s)
+    shop.web("web3-bad")
+    assert shop.outcomes()[:2] == ["succeeded", "succeeded"]
+    assert run_gary(shop.cluster, shop.host, "rollback", "shop", errors=(errors := io.StringIO()))[0] == 0
+    assert f"to choose it anyway, run: gary rollback shop {3 if stopped_s else 2}" in errors.getvalue()
+    assert shop.images() == ["web1"]
+
+
+def test_a_release_is_passed_over_if_its_service_crashes_once_under_the_next_one(shop):
+    shop.pair("web1", "worker1")
+    shop.pair("web1", "worker2-late")
+    assert shop.target() == 1
+    shop.pair("web3", "worker2-late")
+    assert (shop.outcomes(), shop.target()) == (["succeeded"] * 3, 1)
+
+
+def test_a_release_that_crashed_is_a_target_if_none_is_better_or_it_has_run_well_since(shop):
+    shop.web("web1-bad")
+    shop.web("web2-late", wait_s=40.0)
+    shop.web("web3")
+    assert shop.target() == 2
+    shop.web("web4-late")
+    shop.behave("web4-late", Behaviour())
+    shop.cluster.run(20.0 + PROVEN_S)
+    shop.web("web5")
+    assert shop.target() == 4

@@ -15,7 +15,13 @@ from gary.core.commands.volumes.mounts.rolled_back_edits import plan_edits
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations import history, releases
-from gary.core.deployments.updates.manual_rollback import default_target, done_jobs, old_secrets, rolled_back
+from gary.core.deployments.updates.manual_rollback import (
+    default_target,
+    done_jobs,
+    old_secrets,
+    rolled_back,
+    steady_target,
+)
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import Generation
 from gary.spec import Spec, SpecError, encode, fingerprint
@@ -87,7 +93,8 @@ async def rollback(here: CommandedNode, command: Command, deployment: Deployment
     if command["expected"] not in (None, stamp):
         raise just_changed
     try:
-        target = _target(state, command["generation"], f"'{listing}' lists the generations")
+        steady = steady_target(state, here.clock.wall_s())
+        target = _target(state, command["generation"], steady, f"'{listing}' lists the generations")
         spec = restored_specs.with_unfinished_restore(state, rolled_back(state, target))
         edits = await plan_edits(here, deployment, spec)
         encode(spec := edits.spec)
@@ -104,9 +111,20 @@ async def rollback(here: CommandedNode, command: Command, deployment: Deployment
     }
     if edits.left:
         plan["left_edits"], plan["kept_mounts"] = edits.left, sorted({row["path"] for row in edits.left})
-    notes = [*_job_notes(state, spec, plan), *edits.notes]
+    notes = [*_job_notes(state, spec, plan), *edits.notes, *_crash_notes(state, target, steady)]
     answer = await change(here, deployment, spec, command, plan)
     return {**answer, "notes": [*answer["notes"], *notes]}
+
+
+def _crash_notes(state: State, target: Generation, steady: Generation | None) -> Iterator[str]:
+    """Yield a note if the last release that has worked has crashed. ``steady``: the last one that has not."""
+    if (last := default_target(state)) is not None and last != steady and target == (steady or last):
+        crashed = f"a service of generation {state.number(last)} crashed in its first minutes"
+        if steady is None:
+            yield f"{crashed}, but no earlier release that has worked without a crash is kept"
+        else:
+            command = shell_command("gary rollback {} {}", state.name, str(state.number(last)))
+            yield f"{crashed}, so the rollback passes over it; to choose it anyway, run: {command}"
 
 
 def _job_notes(state: State, spec: Spec, plan: DeployDetails) -> Iterator[str]:
@@ -119,9 +137,9 @@ def _job_notes(state: State, spec: Spec, plan: DeployDetails) -> Iterator[str]:
             yield f"the job {job.name} does not run again, because {cause}; to repeat it, run: {command}"
 
 
-def _target(state: State, number: int | None, hint: str) -> Generation:
+def _target(state: State, number: int | None, steady: Generation | None, hint: str) -> Generation:
     if number is None:
-        target = default_target(state)
+        target = steady or default_target(state)
         if target is None:
             message = f"cannot roll back {state.name}: it has no earlier release that has worked and is still kept"
             raise CommandError(ErrorCode.NOT_FOUND, message, hint)

@@ -5,6 +5,8 @@ after seconds. This count lasts, so it also finds a program that works for minut
 
 The third crash begins a loop. The loop ends when a run has been healthy twice as long as the runs between the crashes.
 So a program that only waited for its database recovers at once, and one that crashes at intervals never does.
+
+The first two crashes of a new version are recorded too, so that a later rollback can avoid it.
 """
 
 from __future__ import annotations
@@ -40,6 +42,7 @@ class Crashes:
 
     ``first_s``, ``longest_s``: how long the run before the first one was healthy, and the longest of the later runs.
     ``is_excused``: a dependency was not ready for the last one. ``is_unreported``: the update does not know of it yet.
+    ``early_at_s``: the Unix time of the last one before a loop, if they began while the version was new.
     """
 
     count: int = 0
@@ -48,6 +51,7 @@ class Crashes:
     reason: str = ""
     is_excused: bool = False
     is_unreported: bool = False
+    early_at_s: int = 0
 
     @property
     def proof_s(self) -> float:
@@ -78,6 +82,11 @@ class CrashCounter:
         crashes.count, crashes.reason = crashes.count + 1, reason[:REASON_LENGTH_MAX]
         crashes.is_excused = self._dependencies.was_unready(slot, before.since_s if before.running else now)
         crashes.is_unreported |= not crashes.is_excused and fingerprint == wanted_fingerprint(state, slot)
+        own, has_earlier = state.promise(self._node.node, slot), len(state.specs) > 1
+        if own and has_earlier and crashes.count < LOOP_CRASHES and not crashes.is_excused:
+            starts_first = fingerprint != promised_fingerprint(state, own)
+            if crashes.early_at_s or starts_first or self.is_new(own):
+                crashes.early_at_s = int(self._node.clock.wall_s())
 
     def updated(self, state: State, before: Promise, now: float) -> None:
         """Note that an update replaces the container of ``before``. A restart gives the same one a fresh start."""
@@ -121,8 +130,18 @@ class CrashCounter:
             loop = self._follow(state, view, stated, run or RestartState(), now, wake_up)
         if loop is None and own is not None:
             loop = replace(own, is_over=True)
+        loop = self._with_early_crash(state, stated, loop)
         if loop is not None and loop != own:
             draft.record_crash_loop(loop)
+
+    def _with_early_crash(self, state: State, stated: Promise, loop: CrashLoop | None) -> CrashLoop | None:
+        fingerprint = promised_fingerprint(state, stated)
+        crashes, is_wanted = self.of(stated.slot, fingerprint), fingerprint == wanted_fingerprint(state, stated.slot)
+        if crashes is None or not crashes.early_at_s or not is_wanted or state.effective is None:
+            return loop
+        if loop is None or loop.fingerprint != fingerprint:
+            loop = CrashLoop(stated.node, stated.slot, state.effective, fingerprint, "", 0, False, is_over=True)
+        return replace(loop, crashed_at_s=crashes.early_at_s)
 
     def _follow(
         self, state: State, view: ClusterView, stated: Promise, run: RestartState, now: float, wake_up: WakeUp

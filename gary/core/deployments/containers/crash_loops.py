@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gary.core.deployments.containers.crash_records import CrashLoop
+from gary.core.deployments.containers.crash_records import MEMORY_S, CrashLoop
 from gary.core.deployments.documents.promises import Promise
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.generation_clocks import is_same_version
@@ -30,6 +30,12 @@ def failed_services(state: State) -> set[str]:
             if is_update or (holders and crash_loop_of(state, holders[0]) is loop):
                 failed.add(service_of(loop.slot))
     return failed
+
+
+def unsteady_versions(state: State, wall_s: float) -> set[str]:
+    """Return the configuration hashes of the current services that crashed while new, and have not made up for it."""
+    recent = (each for each in state.crash_loops.values() if each.crashed_at_s > max(0, wall_s - MEMORY_S))
+    return {each.fingerprint for each in recent if each.fingerprint == wanted_fingerprint(state, each.slot)}
 
 
 def promised_fingerprint(state: State, promise: Promise) -> str:

@@ -6,7 +6,7 @@ from collections.abc import Container
 from typing import Final
 
 from gary import spec as specs
-from gary.core.deployments.containers.crash_loops import failed_services
+from gary.core.deployments.containers.crash_loops import failed_services, unsteady_versions
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.format_floor import raise_format
 from gary.core.deployments.documents.promises import Promise, PromiseState
@@ -14,7 +14,13 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.adjustments import adjustments_by
 from gary.core.deployments.generations.generation_clocks import command_clock
 from gary.core.deployments.generations.history_records import Cause, HistoryRecord, Outcome
-from gary.core.deployments.generations.releases import earlier_releases, generations, last_working, mixed_versions
+from gary.core.deployments.generations.releases import (
+    earlier_releases,
+    generations,
+    last_steady,
+    last_working,
+    mixed_versions,
+)
 from gary.core.deployments.jobs.done_jobs import still_done
 from gary.core.deployments.scheduling.assignment import live_promises, wanted_slots
 from gary.core.deployments.scheduling.cluster_view import ClusterView
@@ -52,7 +58,8 @@ def add_generation(
     if spec.services:
         ended = Outcome.UNKNOWN if state.effective is None else current_outcome(state, view, is_replaced=True)
         done = done_jobs or still_done(state, cause.action, spec)
-        draft.record_history(HistoryRecord(generation, cause, summary(state.spec, spec), state.effective, ended, done))
+        changes, is_unsteady = summary(state.spec, spec), bool(unsteady_versions(state, cause.at_s))
+        draft.record_history(HistoryRecord(generation, cause, changes, state.effective, ended, done, is_unsteady))
     if state.spec is not None:
         for record in adjustments_by(
             cause.action, state.spec, spec, command_clock(state, cause.at_s), generation, named
@@ -132,12 +139,14 @@ def _has_failed(state: State, promise: Promise) -> bool:
 def rollback_targets(state: State) -> list[Generation]:
     """Return the earlier generations whose specs, images and files are kept, the most useful one first.
 
-    These are the last release that has worked, the last three releases, and the last three generations.
+    These are the last release that has worked, the last one that did so without a crash, the last three releases, and
+    the last three generations.
     """
     if not state.services:
         return []
     releases = [release[0] for release in earlier_releases(state) if release[0] in state.specs]
-    wanted = (last_working(state), *releases[:ROLLBACKS_KEPT], *generations(state)[1 : 1 + ROLLBACKS_KEPT])
+    working = last_working(state), last_steady(state)
+    wanted = (*working, *releases[:ROLLBACKS_KEPT], *generations(state)[1 : 1 + ROLLBACKS_KEPT])
     return [generation for generation in dict.fromkeys(wanted) if generation and generation in state.specs]
 
 

@@ -42,7 +42,8 @@ class HistoryRecord:
     """``changes``: the service, action and detail of each change. ``replaces``: the generation that was in effect.
 
     ``replaced_outcome`` tells how that one went, so that no outcome needs a write of its own. ``done_jobs``: the jobs
-    that count as completed without a run (see ``jobs.done_jobs``).
+    that count as completed without a run (see ``jobs.done_jobs``). ``replaces_unsteady``: a new version in the replaced
+    generation had crashed shortly before.
     """
 
     generation: Generation
@@ -51,11 +52,14 @@ class HistoryRecord:
     replaces: Generation | None = None
     replaced_outcome: Outcome = Outcome.UNKNOWN
     done_jobs: tuple[str, ...] = ()
+    replaces_unsteady: bool = False
 
 
 def encode_history(record: HistoryRecord) -> list[object]:
     cause, replaces = record.cause, "" if record.replaces is None else str(record.replaces)
     fields = [cause.action, cause.host, cause.at_s, cause.operator, record.changes, replaces, record.replaced_outcome]
+    if record.replaces_unsteady:
+        return [*fields, record.done_jobs, True]
     return [*fields, record.done_jobs] if record.done_jobs else fields
 
 
@@ -74,6 +78,7 @@ def decode_history(key: str, fields: object) -> HistoryRecord:
                 Generation.parse(replaces) if replaces else None,
                 Outcome(outcome) if outcome in set(Outcome) else Outcome.UNKNOWN,
                 tuple(map(str, later[0])) if later and isinstance(later[0], list) else (),
+                later[1:2] == [True],
             )
     raise ValueError("invalid history record")
 

@@ -6,7 +6,7 @@ release before it. That includes an automatic rollback, which takes back only th
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from gary import spec as specs
@@ -88,10 +88,25 @@ def release_outcome(state: State, release: Release) -> Outcome:
     return Outcome.FAILED
 
 
+def was_unsteady(state: State, release: Release) -> bool:
+    """Whether an earlier release was replaced or stopped soon after a new version in it had crashed."""
+    last_run = next((each for each in release if _action(state, each) != "stop"), None)
+    return any(record.replaces_unsteady for record in state.history.values() if record.replaces == last_run)
+
+
 def last_working(state: State) -> Generation | None:
     """Return the last generation of the newest earlier release that has worked, among those whose specs are kept."""
+    return next((release[0] for release in _working(state)), None)
+
+
+def last_steady(state: State) -> Generation | None:
+    """Like ``last_working``, but pass over the releases that were unsteady."""
+    return next((release[0] for release in _working(state) if not was_unsteady(state, release)), None)
+
+
+def _working(state: State) -> Iterator[Release]:
     kept = (release for release in earlier_releases(state) if release[0] in state.specs)
-    return next((release[0] for release in kept if release_outcome(state, release) is not Outcome.FAILED), None)
+    return (release for release in kept if release_outcome(state, release) is not Outcome.FAILED)
 
 
 def automatic_rollbacks(state: State) -> list[Rollback]:

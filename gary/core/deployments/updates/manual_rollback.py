@@ -6,14 +6,17 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from gary import spec as specs
-from gary.core.deployments.containers.crash_loops import failed_services
+from gary.core.deployments.containers.crash_loops import failed_services, unsteady_versions
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.generations.history import rollback_targets
 from gary.core.deployments.generations.history_records import Outcome
 from gary.core.deployments.generations.releases import (
+    Release,
     automatic_rollbacks,
     earlier_releases,
     past_outcome,
     release_outcome,
+    was_unsteady,
 )
 from gary.core.deployments.jobs.done_jobs import jobs_not_to_repeat
 from gary.model.identity import Generation
@@ -24,23 +27,36 @@ from gary.spec.stops import as_started, is_stopped, stopped
 
 
 def default_target(state: State) -> Generation | None:
-    """Return the last release that has worked and differs from the current one, if its spec is still there.
+    """Return the last release that has worked. A rollback takes it unless it has crashed; see ``steady_target``."""
+    return next((release[0] for release in _candidates(state)), None)
 
-    After an automatic rollback it need not differ, because going further back would undo a good release. A release
+
+def steady_target(state: State, wall_s: float) -> Generation | None:
+    """Return the last release that has worked without a crash that it has not made up for, if one is still kept."""
+    unsteady, kept = unsteady_versions(state, wall_s), (default_target(state), *rollback_targets(state))
+    for release in (each for each in _candidates(state) if each[0] in kept and not was_unsteady(state, each)):
+        if unsteady.isdisjoint(map(fingerprint, rolled_back(state, release[0]).services)):
+            return release[0]
+    return None
+
+
+def _candidates(state: State) -> Iterator[Release]:
+    """Yield the releases that have worked and differ from the current one, newest first, while their specs are there.
+
+    After an automatic rollback one need not differ, because going further back would undo a good release. A release
     may have been replaced before one of its services began to crash, so it must not have a version that has failed.
     """
     failed = {fingerprint(state.services[name]) for name in failed_services(state)}
     for release in earlier_releases(state):
         outcome, last = release_outcome(state, release), release[0]
         if last not in state.specs and outcome is Outcome.SUCCEEDED:
-            return None
+            return
         if last not in state.specs or outcome is Outcome.FAILED:
             continue
         services = rolled_back(state, last).services
         is_change = services != tuple(state.services.values()) or automatic_rollbacks(state)
         if is_change and failed.isdisjoint(map(fingerprint, services)):
-            return last
-    return None
+            yield release
 
 
 def done_jobs(state: State, target: Generation) -> tuple[str, ...]:

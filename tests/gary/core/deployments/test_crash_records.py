@@ -18,6 +18,7 @@ loops = st.builds(
     st.integers(0, MEMORY_S),
     st.booleans(),
     st.booleans(),
+    st.integers(0, 2**37),
 )
 values = st.none() | st.booleans() | st.integers() | st.floats() | st.text()
 
