@@ -116,6 +116,12 @@ def engine_labels(name: str, labels: Labels) -> dict[str, str]:
     }
 
 
+def _public_labels(request: StartRequest) -> dict[str, str]:
+    """The documented labels, for the user's own tools. Gary never reads them: containers from before 0.18 lack them."""
+    service, _, replica = request.labels.slot.partition("/")
+    return {"gary.application": request.application, "gary.service": service, "gary.replica": replica}
+
+
 def labels_of(found: object, names: Iterable[object]) -> Labels | None:
     """Parse Gary's labels on a container. Return None if Gary does not manage the container.
 
@@ -139,7 +145,7 @@ def configuration(request: StartRequest, api_version: tuple[int, int]) -> dict[s
     if refused:
         raise StartRefused(refused)
     on_host = service.network_mode == "host"
-    labels = {**dict(service.labels), **engine_labels(request.name, request.labels)}
+    labels = {**dict(service.labels), **engine_labels(request.name, request.labels), **_public_labels(request)}
     labels[LABEL_PORTS] = ",".join(f"{port.container}/{port.protocol}" for port in service.ports if on_host)
     host = _host_configuration(request)
     labels[LABEL_LIMITS] = ",".join(limit for limit, key in _LIMITS.items() if key in host)

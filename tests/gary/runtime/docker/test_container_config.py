@@ -162,6 +162,15 @@ def test_an_unchanged_list_entry_needs_no_new_inspection(status: str, state: dic
     assert summary.sign == read[1].sign
 
 
+def test_labels_name_the_application_service_and_replica_and_a_container_without_them_is_still_adopted() -> None:
+    public = {"gary.application": "shop", "gary.service": "web", "gary.replica": "2"}
+    request = StartRequest("web", "shop", Labels("d", "web/2", "1", "a", "n"), Service("web", image="i"), "2")
+    labels = container_config.configuration(request, (1, 41))["Labels"]
+    assert labels.items() >= public.items()
+    of_0_17 = {key: value for key, value in labels.items() if key not in public}
+    assert container_config.labels_of(of_0_17, ["/web"]) == request.labels
+
+
 def test_a_container_does_not_inherit_ports_from_the_labels_of_a_committed_image() -> None:
     earlier = Service("web", image="i", network_mode="host", ports=(Port(80),))
     labels: dict[str, str] = {}
