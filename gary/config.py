@@ -464,7 +464,7 @@ def _node_name(given: object) -> str:
     return text
 
 
-def _labels(given: object) -> tuple[tuple[str, str], ...]:
+def parse_labels(given: object) -> tuple[tuple[str, str], ...]:
     """Parse node labels from ``{"k": "v"}`` (TOML), ``["k=v", …]`` (flags) or ``"k=v,k=v"`` (environment)."""
     if isinstance(given, Mapping):
         pairs = [(str(key), value) for key, value in given.items()]
@@ -624,7 +624,7 @@ _SETTINGS = (
     _Setting("bind", "--bind", _gossip_address),
     _Setting("advertise", "--advertise", _dialled_address),
     _Setting("name", "--name", _node_name, _own_name),
-    _Setting("labels", "--label", _labels),
+    _Setting("labels", "--label", parse_labels),
     _Setting("runtimes", "--runtime", _names),
     _Setting("docker_host", "--docker-host", _engine),
     _Setting("transport", "--transport", _node_name),

@@ -35,6 +35,7 @@ ContextName = Annotated[
 @subcommand(
     "gary setup root@node-1 root@node-2 root@node-3",
     "gary setup admin@node-4 --dry-run",
+    "gary setup root@node-3 --label zone=b",
     "gary setup root@test-1 --context staging",
     "gary setup root@node-1 root@node-2 --voter admin@raspberrypi",
     "gary setup --upgrade",
@@ -61,6 +62,17 @@ def setup(
             help=(
                 "Subnet in which the hosts reach each other, such as a private network or a VPN. Default: that of the "
                 "address at which ssh reaches the first host."
+            ),
+        ),
+    ] = None,
+    labels: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--label",
+            metavar="KEY=VALUE",
+            help=(
+                "Give the hosts this label for placement constraints, and keep their others. Replicas are spread over "
+                "the values of the label 'zone'; repeatable."
             ),
         ),
     ] = None,
@@ -135,6 +147,7 @@ def setup(
     from gary.cli.setup.plan import Wishes
     from gary.cli.setup.session import Session
     from gary.cli.setup.setting_up import set_up
+    from gary.config import parse_labels
 
     if force and not upgrade:
         raise BadInput("--force needs --upgrade")
@@ -142,11 +155,16 @@ def setup(
         network = None if subnet is None else ip_network(subnet, strict=False)
     except ValueError as error:
         raise BadInput(f"invalid subnet {subnet!r}: expected one such as 10.0.0.0/24") from error
+    try:
+        wanted = parse_labels(labels or [])
+    except ValueError as error:
+        raise BadInput(str(error)) from error
     policy = _policy(decline, bind_dirs or [], allowed_resources or [])
+    wishes = Wishes(network, upgrade, force, timeout_s, package, policy, is_new_cluster=new_cluster, labels=wanted)
     voters = [] if voter is None else [voter]
     hosts = [*(hosts or []), *voters]
     with Session(context.meta[CHOICE], name, hosts, is_dry_run=dry_run, is_confirmed=yes, as_json=as_json) as run:
-        set_up(run, Wishes(network, upgrade, force, timeout_s, package, policy, is_new_cluster=new_cluster), voters)
+        set_up(run, wishes, voters)
 
 
 def _policy(decline: str | None, bind_dirs: list[str], allowed_resources: list[str]) -> "Policy":

@@ -74,6 +74,7 @@ class HostFacts:
     - ``fixed_ip``: the address in the settings, if there is one.
     - ``ips``: the host's addresses with their devices, except for loopback, link-local and temporary ones.
     - ``ports``: those that other nodes must reach, starting with the advertised one.
+    - ``new_network_port``: the free one among ``ports`` that takes the place of the default UDP port, or 0.
     - ``settings``: the text of ``/etc/gary/gary.toml``. ``policy`` is what that declines and allows.
     - ``only_votes``: the settings have ``vote_only``.
     """
@@ -95,6 +96,7 @@ class HostFacts:
     ips: Mapping[str, str] = field(default_factory=dict)
     ports: tuple[Port, ...] = ()
     taken_ports: frozenset[Port] = frozenset()
+    new_network_port: int = 0
     socket_group: str = ""
     groups: frozenset[str] = frozenset()
     settings: str = ""
@@ -135,7 +137,11 @@ def _host(found: Mapping[str, str], settings: Mapping[str, Any], user: str, ssh_
     nodes, ps, volumes = (json.loads(found.get(name) or "{}") for name in ("nodes", "ps", "volumes"))
     ip, port = split_address(settings.get("advertise") or settings.get("bind") or f"0.0.0.0:{DEFAULT_PORT}")
     tcp = (port, port + 1, int(settings.get("content_port", port + 2)))
-    udp = int(settings.get("network_port", DEFAULT_NETWORK_PORT))
+    taken = frozenset(map(_listening_port, found["listening"].splitlines()))
+    udp = usual_udp = int(settings.get("network_port", DEFAULT_NETWORK_PORT))
+    # A node's own tunnel keeps the port while its agent is stopped.
+    while not (found["state"] or "network_port" in settings) and Port("udp", udp) in taken:
+        udp += 1
     only_votes = str(settings.get("vote_only")).lower() in ("true", "yes", "1")
     runtimes = [] if only_votes else settings.get("runtimes") or ["docker"]
     status, _, package = found["package"].partition(" ")
@@ -160,7 +166,8 @@ def _host(found: Mapping[str, str], settings: Mapping[str, Any], user: str, ssh_
             if address.get("scope") == "global" and not address.get("temporary")
         },
         ports=tuple(port for port in (*(Port("tcp", number) for number in tcp), Port("udp", udp)) if port.number),
-        taken_ports=frozenset(map(_listening_port, found["listening"].splitlines())),
+        taken_ports=taken,
+        new_network_port=0 if udp == usual_udp else udp,
         socket_group=found["socket_group"],
         groups=frozenset(found["groups"].split()),
         settings=found["settings"].removeprefix("\ufeff"),

@@ -10,6 +10,7 @@ from typing import Final
 
 from gary import __version__
 from gary.cli.setup.facts import HostFacts
+from gary.config import DEFAULT_NETWORK_PORT
 from gary.core.commands.node_names import listed
 from gary.core.host.host_policy import Policy
 from gary.model.errors import CommandError, ErrorCode
@@ -31,6 +32,7 @@ class Wishes:
     policy: Policy = field(default_factory=Policy)
     voters: frozenset[str] = frozenset()
     is_new_cluster: bool = False
+    labels: tuple[tuple[str, str], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +59,8 @@ class HostPlan:
         host = self.host
         if self.becomes_voter:
             yield "only vote: no replicas and no copies of data"
+        if host.new_network_port:
+            yield f"use UDP port {host.new_network_port}, because another program has {DEFAULT_NETWORK_PORT}"
         if self.installs_docker:
             yield "install Docker"
         if self.installs:
@@ -170,8 +174,8 @@ def _refusals(planned: HostPlan, wishes: Wishes) -> Iterator[tuple[str, str]]:
         yield f"it has Gary {host.version}, and this machine has {__version__}", "to upgrade it, add --upgrade"
     if not host.has_state and (taken := [str(port) for port in host.ports if port in host.taken_ports]):
         hint = (
-            "Docker Swarm uses TCP 7946, and WireGuard often UDP 51820; stop that program, or choose other ports with "
-            "the settings bind and network_port in /etc/gary/gary.toml"
+            "Docker Swarm uses TCP 7946; stop that program, or choose other ports with the settings bind and "
+            "network_port in /etc/gary/gary.toml"
         )
         yield f"another program uses {', '.join(taken)}", hint
 

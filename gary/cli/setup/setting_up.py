@@ -27,9 +27,10 @@ from gary.cli.setup.port_test import check_ports
 from gary.cli.setup.progress import Steps
 from gary.cli.setup.replacements import predecessors
 from gary.cli.setup.session import Host, Session, on_each
-from gary.cli.setup.settings_file import with_settings
+from gary.cli.setup.settings_file import Value, with_settings
 from gary.cli.setup.staying_services import staying_notes, staying_services
 from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message
+from gary.config import parse_labels
 from gary.core.commands.node_names import counted
 from gary.core.host.host_policy import Policy
 from gary.model.errors import CommandError, ErrorCode
@@ -37,6 +38,7 @@ from gary.model.versions import is_too_old
 from gary.protocol import operations as ops
 from gary.text.host_and_port import join_address
 from gary.text.shell_commands import shell_command
+from gary.text.toml_files import parse_toml
 
 if TYPE_CHECKING:
     from gary.protocol.replies.access import ExpelReply, InviteReply
@@ -125,6 +127,7 @@ class _Setup:
         }
         self.replaced = {h.name: dead for h in self.chosen if (dead := predecessors(h.facts, facts))}
         self._policies = policies([host for host in facts if host.name not in wishes.voters], wishes.policy)
+        self._new_labels: dict[str, list[str]] = {}
         self._settings = {host.name: text for host in facts if (text := self._changed_settings(host))}
 
     def _check_versions(self) -> None:
@@ -136,12 +139,18 @@ class _Setup:
             check_versions(self._plans, others | versions)
 
     def _changed_settings(self, host: HostFacts) -> str:
-        values: dict[str, bool | str | Sequence[str]] = {**settings_of(self._policies.get(host.name, Policy()))}
+        values: dict[str, Value] = {**settings_of(self._policies.get(host.name, Policy()))}
         if host.is_chosen and self._plans[host.name].becomes_voter:
             values["vote_only"] = True
         if host.name in self._advertised:
             values["advertise"] = self._advertised[host.name]
+        if host.new_network_port:
+            values["network_port"] = host.new_network_port
         try:
+            if host.is_chosen and self._wishes.labels:
+                own = parse_labels(parse_toml(host.settings).get("labels", {}))
+                if new := [label for label in self._wishes.labels if label not in own]:
+                    values["labels"], self._new_labels[host.name] = dict([*own, *new]), list(map("=".join, new))
             return with_settings(host.settings, values) if values else ""
         except ValueError as error:
             message = f"cannot change /etc/gary/gary.toml on {host.name}: {error}"
@@ -179,6 +188,7 @@ class _Setup:
                 "steps": [
                     *(["advertise this address in /etc/gary/gary.toml"] if host.name in self._advertised else []),
                     *([describe(self._policies[host.name])] if host.name in self._policies else []),
+                    *(f"set the label {label}" for label in self._new_labels.get(host.name, ())),
                     *self._plans[host.name].steps(),
                     *(
                         f"expel the dead node {dead.node[:8]} at {dead.ip}, which it replaces"
