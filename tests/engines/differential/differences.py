@@ -165,7 +165,7 @@ HOSTS = (
     Row(
         "`ports`",
         "A port is published on the node that runs the replica, and `gary endpoints` lists the addresses. A service "
-        "with only [loopback ports](operating/nodes.md#loopback-ports) starts on the host that got the deploy, and "
+        "with only [loopback ports](reference/placement.md#loopback-ports) starts on the host that got the deploy, and "
         "leaves it only if that host is lost.",
         "Each host has its own ports.",
     ),
@@ -289,7 +289,7 @@ NETWORKS = (
 SWARM = (
     Row(
         "managers and workers",
-        "Every node can deploy, so [root on one host is root on the others](operating/access.md#who-has-root) by "
+        "Every node can deploy, so [root on one host is root on the others](operating/security.md#who-has-root) by "
         "default. Every node matches any `node.role` constraint.",
     ),
     Row(

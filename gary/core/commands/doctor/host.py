@@ -125,7 +125,7 @@ def privacy(facts: HostFacts) -> Iterable[Finding]:
     chmod = shell_command("chmod go-rwx {}", state_dir.path)
     remedy = f"{chmod} (without -R: containers need the modes of their mounted files)"
     if len(state_dir.exposed) > 1:
-        remedy += "; if an untrusted user may have copied the keys, read 'Expel a node' in docs/operating/nodes.md"
+        remedy += "; if an untrusted user may have copied the keys, read 'After a theft' in docs/operating/security.md"
     yield Finding("privacy", Severity.PROBLEM, f"other users can access {listed(state_dir.exposed)}", why, remedy)
 
 
