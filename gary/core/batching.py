@@ -2,6 +2,9 @@
 
 The loss of a zone brings news from every peer, and each round of work reads all peers. A pause between the rounds keeps
 a node's work from growing with the square of their number.
+
+A host pauses before it computes its networks again, and a deployment with as many members before it evaluates news
+about them. The two pauses overlap, so they do not add up. A container that waits for its network ends the host's pause.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""A blocking client for the API of Docker and Podman, with ``exec``. It needs only the standard library."""
+"""A blocking client for the API of Docker and Podman, with ``exec``. It needs only the standard library.
+
+The agent's runtime uses aiodocker. The transfer worker starts on demand, and aiodocker would slow each start, so it
+uses this client. Code that both need is written once, on this client. ``gary deploy`` runs the ``docker`` command,
+which it needs for builds, and which knows the user's contexts and credentials.
+"""
 
 import os
 from pathlib import Path

@@ -3,6 +3,13 @@
 The router answers ARP for containers on other hosts and forwards their packets through a WireGuard tunnel. The host's
 firewall sees only traffic within one bridge. Forwarding runs in the kernel and DNS in a separate process, so both keep
 working while the agent is down. A new agent leaves correct configuration untouched.
+
+A change runs only the setup steps whose input differs, and touches only the devices of new or changed networks. Only a
+full repair lists the router's devices and attaches all bridges again. A dead peer causes no such repair. Each nftables
+table is still replaced as a whole, so that no packet sees half of a change.
+
+The engine adds firewall rules for each network and container. While rules are only added, the agent saves them for the
+case of a flush, and skips its other checks of the host's firewall.
 """
 
 from __future__ import annotations

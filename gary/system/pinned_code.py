@@ -5,6 +5,12 @@ every module of a package when it first imports that package, and reads a module
 ``/proc``. This copies nothing, so it works on a full disk. A module whose old content is gone is refused.
 
 The DNS server runs this module too, so it imports only what costs no memory.
+
+The agent imports most features on first use, so it holds about 1,150 descriptors. If a file was overwritten in place,
+or the hard limit of open files is below about 2,200, the import fails and says to restart the agent.
+
+Importing everything at the start would cost memory on every host, and not cover child processes. A copy of the code
+fails on a full disk, or takes over 20 MB of memory. Refusing imports would break a failover before the restart.
 """
 
 # ruff: noqa: PTH115, PTH116, PTH120, PTH123 - pathlib costs memory

@@ -3,6 +3,12 @@
 The driver probes each live peer that shares a network, and reports only changes. A path gets worse at once, and better
 only after a delay. A broken path is probed until it works, so a blocked host does not look healthy once its work has
 left. ``docs/internals/networks.md`` has the reasons.
+
+A path that breaks after its peer was declared dead is not published. When many hosts die, probes fail before gossip has
+suspected them all. So with 16 peers, no newly broken path is published while a peer whose probes fail is suspected, and
+for 3 s after its death. The dead peers that do not answer are pinged in one request.
+
+A path that was down together with gossip is used again at once.
 """
 
 from __future__ import annotations

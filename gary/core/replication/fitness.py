@@ -1,4 +1,12 @@
-"""Decide how well a node could serve a group: its ``suitability``, and what it reports as a holder. No IO."""
+"""Decide how well a node could serve a group: its ``suitability``, and what it reports as a holder. No IO.
+
+The grades are able, limited, faulty and unable. For example:
+
+- limited: It is draining or full, or its tunnel misses a peer.
+- faulty: Its tunnel is blocked, or its volumes are unwritable.
+- unable: Its engine is down, it cannot write its state or set up networks, it lacks the image, its policy forbids the
+  service, or another replica has the host port there.
+"""
 
 from __future__ import annotations
 

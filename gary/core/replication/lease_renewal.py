@@ -1,6 +1,13 @@
 """Renew the home's lease, and keep the kernel's fence in step with it.
 
 A renewal that goes as usual changes nothing else, so its steps follow each other without advancing the group.
+
+To save traffic, the home asks voters without a copy only every 12 s, as long as the holders' grants are enough. It asks
+all voters when a grant is 0.5 s late. Requests to a node that is down queue up until it returns, so the home repeats
+those only every 7.5 s.
+
+On a busy host a renewal can take longer than 3 s. The home lets it finish, but abandons it after 7.5 s, because a lease
+must outlast two renewals.
 """
 
 from __future__ import annotations

@@ -1,4 +1,22 @@
-"""The progress of what an operator, a shutdown or a fault has asked a group to do. A restart of the agent ends it."""
+"""The progress of what an operator, a shutdown or a fault has asked a group to do. A restart of the agent ends it.
+
+A home advances one operation at a time: a handover, the restore of a snapshot, or the import of a restored backup. Each
+goes through these phases, and skips those that it does not need.
+
+- ``CATCHING_UP`` of a handover: A holder copies while the services run. Of a restore or import: The home fetches and
+  verifies the snapshot.
+- ``STOPPING``: The services stop.
+- ``FINAL_SNAPSHOT`` of a handover: The target receives the last writes. Of a restore or import: A snapshot keeps the
+  present state.
+- ``COMMITTED`` of a handover: The home has named a successor, or has told the holders to take over. Of a restore or
+  import: The live data is being replaced.
+
+A command is refused while another operation runs. A shutdown cancels the current operation, or waits for it if it is
+committed. A resignation waits too, unless the fault keeps the operation from finishing. It then cancels the operation.
+A committed restore or a shutdown is only suspended, and continues if the home stays.
+
+A committed restore of a snapshot takes effect even if the agent restarts, and the command says that it cannot tell.
+"""
 
 from __future__ import annotations
 

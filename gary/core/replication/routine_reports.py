@@ -1,4 +1,10 @@
-"""Recognize the reports of a usual renewal or round. They need not advance a steady group; see ``Group._is_steady``."""
+"""Recognize the reports of a usual renewal or round. They need not advance a steady group; see ``Group._is_steady``.
+
+``Group.advance`` decides everything again from the current state, which is too costly for every message. A group is
+*steady* if it waits for nothing but renewals and snapshots. It is then not advanced for routine news, such as a higher
+minimum or a holder's copy of the newest snapshot. While its data changes, a home still advances it at each renewal,
+and before and after each snapshot.
+"""
 
 from __future__ import annotations
 

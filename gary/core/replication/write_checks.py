@@ -1,4 +1,9 @@
-"""Find out whether writes to a group's store reach the disk. Listings come from the page cache, and do not show it."""
+"""Find out whether writes to a group's store reach the disk. Listings come from the page cache, and do not show it.
+
+The home writes a block to its store about every 9 s, or every minute while the data does not change. If that fails or
+takes 20 s, it resigns without a snapshot. A disk image that finishes other writes meanwhile is only slow, and passes
+the check. A lack of space does not count.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,9 @@
 Each fence is a table of the ``bridge`` family, which sees every frame to and from a container. Each timer is a set
 element with a timeout and a new random key. Traffic passes while the key in the chain ``lease`` is in that set. Adding
 an existing element again would not renew it on Linux 6.1.
+
+Renewals use netlink (``fence_renewals``). After another program has changed any rule, or a device has changed, ``nft``
+writes the whole fence again.
 """
 
 from __future__ import annotations

@@ -5,6 +5,9 @@ happens. Otherwise its kernel, or a firewall rule, answers that ACK with a valid
 
 Linux's conntrack takes four identical ACKs in a row for retransmissions, and then keeps the connection for only five
 minutes of silence. Any packet in the other direction ends such a row, even the probe itself.
+
+So the router raises that timeout to the usual five days. Every other NAT on the way sees a packet between two answers:
+the host's probes pass its own NAT, and a server is probed together with its live client.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """Lists and changes this host's own IP addresses over netlink. A renewal every few seconds starts no process.
 
 A floating address is added so that the kernel never chooses it as a source: for IPv4 with host scope, and for IPv6 as
-deprecated. It has no subnet, so it is not promoted when the host loses its own address. Functions raise ``OSError``.
+deprecated. It has no subnet, so it is neither deleted nor promoted when the host loses its own address. Functions raise
+``OSError``.
 """
 
 from __future__ import annotations

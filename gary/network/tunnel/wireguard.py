@@ -1,6 +1,9 @@
 """Manages the WireGuard device that connects this host to all peers, using the kernel or else ``wireguard-go``.
 
 The device is created in the host's network namespace, where its UDP socket stays, and then moved to the router's.
+
+If a session has expired in a network gap, the end with the lower probe address adds the peer again. That starts a
+handshake at once, instead of within 5 s.
 """
 
 from __future__ import annotations

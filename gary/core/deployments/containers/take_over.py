@@ -9,6 +9,9 @@
 
 So whatever can fail early does so while Compose still serves. Each step looks at the engine again, and an agent that
 restarts begins with the first one.
+
+A volume's labels cannot change. So a slot adopts an anonymous volume of Compose through an empty volume
+``gary.adopted.NAME``, which has the labels. The data stays where Compose's stopped container expects it.
 """
 
 from __future__ import annotations

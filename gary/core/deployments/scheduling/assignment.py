@@ -9,6 +9,9 @@ but never both that they lose, and the last node that runs a slot does not withd
 
 *Positive knowledge*: only a live node's promise, or the spec itself, takes a slot away from a node (rule 5). An
 unreachable node keeps its slots. The nodes that cannot reach it merely stop counting its promises.
+
+After a network gap, the original container of a slot stays, and the replacement stops. If the replacement has a later
+generation of an unchanged service, the original's node moves its own promise to that generation.
 """
 
 from __future__ import annotations

@@ -6,6 +6,8 @@ cannot form a cycle, and a deployment that is balanced stays as it is.
 
 Between nodes that rank equally, a measured replica moves if the target with it has clearly less of its memory in use
 than the source has now. That lowers the higher of the two loads, so it cannot form a cycle either.
+
+The request to yield expires after 10 s, so an interrupted command leaves no state behind.
 """
 
 from __future__ import annotations

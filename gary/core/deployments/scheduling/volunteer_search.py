@@ -6,6 +6,10 @@ The slots of an unreachable node first wait for the failover delay (see ``failov
 
 If no node can take a slot, those that declined it are asked once more, as a last resort (see ``renumbering``). So are
 the nodes that have a fault (see ``faulty_hosts``).
+
+A placement round ends when all asked nodes have replied. It waits at most 0.4 s plus ten round trips to the most
+distant node, because the request and the reply may each need a new TLS connection. An invitation's timeout grows by the
+same ten round trips.
 """
 
 from __future__ import annotations

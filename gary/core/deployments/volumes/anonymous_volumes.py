@@ -7,6 +7,9 @@ Only the node knows these volumes, because an image can declare them. It tells t
   over. The node keeps looking. A planned stop still leaves the slot here, because some programs write when they exit.
 - *Written*: the slot *adopts* them for good (``State.data.adopted``), and gets a home like a slot with a named volume.
   A take-over adopts Compose's volumes at once.
+
+An adoption is a fact of the document, because the next deploy would replace the spec. ``State.data.has_data`` counts
+such slots, so they get ordinary home records.
 """
 
 from __future__ import annotations

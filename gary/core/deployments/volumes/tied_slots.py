@@ -5,6 +5,8 @@ promises, so slots that are apart, as after a partition or a deploy that adds a 
 
 A slot cannot leave a node while another one *holds* it there. If none does, it may be handed over alone. If it
 has failed, its replacement leads, and the others follow.
+
+A slot that has failed avoids the nodes on which the others have failed, so the search ends.
 """
 
 from __future__ import annotations

@@ -3,6 +3,21 @@
 A node first makes the address work, and then records that in the document. The former holder releases it when it reads
 that entry, so a planned move leaves no gap. The kernel removes an address that is not renewed, so a crash between the
 two steps needs no cleanup.
+
+Further rules:
+
+- The active node is lost. Another node takes the address as soon as nothing answers an ARP probe. Unlike gossip, that
+  tells a dead host from a dead agent, so it needs no failover delay.
+- A node reaches only a minority of the members. It is probably cut off itself, so it records the turn 0. It does not
+  announce the address while a rival answers for it.
+- That node has just reconnected. Its view is outdated, so for 3 s it leaves the address to a live rival. It counts the
+  active node's downtime only from now.
+- A node loses its only peer. Either of them may have failed, so it starts the application's stateless replicas after
+  4 s instead of 8 s.
+- A member returns, or releases the address. The winner announces or claims it again. Otherwise the loser's announcement
+  could be the last.
+- Clients tried an IPv4 address before the node took it. The node deletes their unanswered conntrack entries. Those lack
+  NAT, so a published port would refuse the same source ports for two minutes.
 """
 
 from __future__ import annotations

@@ -5,6 +5,12 @@ which has forgotten the last request. Each outlasts the home's timer, which bega
 
 All other waits only prevent a needless failover, which would lose the home's last writes. They cover the times in
 which a healthy home could not have reached this voter. An operator who accepts that loss skips them.
+
+- The voter's host has booted. It waits 120 s, or until the home's first request begins the usual wait. If all hosts
+  boot together, the home may be the slowest.
+- It has just become a voter, or first hears the home after its own shutdown. It waits 17 s. The home has had no time to
+  ask for a lease.
+- It hears the home after a network gap. It waits 3 s. The home's request is about to arrive.
 """
 
 from __future__ import annotations

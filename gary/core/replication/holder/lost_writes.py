@@ -1,4 +1,12 @@
-"""Bound the writes that a node loses when it takes over from a snapshot."""
+"""Bound the writes that a node loses when it takes over from a snapshot.
+
+A new home estimates the lost writes from the age of its snapshot, which compares the wall clocks of two hosts. The old
+home has not served for all of that time. If the voters have waited, its last lease began at least 17 s before the
+election, which gives two bounds:
+
+- If the old home went down, it did so before its next renewal. The loss is at most the age minus 14 s.
+- If it was only cut off, it may have served until the lease ended. The loss is at most the age minus 2 s.
+"""
 
 from __future__ import annotations
 

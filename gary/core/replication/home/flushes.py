@@ -1,4 +1,8 @@
-"""Take an extra snapshot on the home, and wait until a holder has it."""
+"""Take an extra snapshot on the home, and wait until a holder has it.
+
+The home does so when its agent restarts or shuts down, when it resigns, when its containers have stopped with their
+engine or are frozen, and when a job succeeds.
+"""
 
 from __future__ import annotations
 

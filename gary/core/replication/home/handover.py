@@ -4,6 +4,12 @@
 2. ``STOPPING``: the home stops the services.
 3. ``FINAL_SNAPSHOT``: it takes a snapshot, and waits until the holder has it.
 4. ``COMMITTED``: it names the holder as its successor, and gives up its live data.
+
+The kinds of handover differ in their ``Rules``, and in their target. That of a move is named at the start. A
+resignation takes a fitter holder. A shutdown takes the best holder, and none with ``hold``.
+
+A shutdown without a target still stops the services, and sends the final snapshot to all holders. If it cannot stop
+them, it closes the fence and flushes.
 """
 
 from __future__ import annotations

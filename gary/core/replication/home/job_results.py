@@ -3,6 +3,8 @@
 A job on any node can write to the group over the network. Its node stores the group's term when it first sees the job
 run. After the job has succeeded, the node asks the home to flush. The home answers ``LOST`` if its data may lack
 writes of that term, and ``STALLED`` while it cannot copy them.
+
+The home forgets earlier terms at a restart or a second handover, so a job may be repeated needlessly.
 """
 
 from __future__ import annotations

@@ -1,4 +1,19 @@
-"""The home's choice of holders and voters, from its view of the cluster and their reports."""
+"""The home's choice of holders and voters, from its view of the cluster and their reports.
+
+What the home does about its voters:
+
+- A voter has been down for 5 s, or says that it is shutting down or leaving. The home replaces the voter or drops it,
+  if three remain. A holder stays a holder for 60 s.
+- A voter has been down for 30 s, and fewer than three would remain. The home becomes the only voter.
+- A voter is shutting down, and the rest would be too few for a lease. The home becomes the only voter at once. That
+  voter waits up to 3 s for this.
+- A voter leaves, and no node can be the third. The home becomes the only voter at once.
+- Hosts return. The home adds them as soon as there are three.
+- One zone has three of five voters. The home swaps one for a node of another zone, in an ordinary change of voters. It
+  never has fewer voters for the sake of zones.
+
+A voter's downtime counts only while the home has a lease, because a home without one may be the node that is cut off.
+"""
 
 from __future__ import annotations
 

@@ -6,6 +6,8 @@ store its state, it names no successor, and lets the holders take over. Until th
 
 A home whose data has failed takes no snapshot, and lets the holders take over at once. One whose disk is full leaves
 only with its last writes. One whose engine or disk works again keeps the group, unless a holder may have taken over.
+
+A home whose lease is ending waits only 3 s before it begins.
 """
 
 from __future__ import annotations

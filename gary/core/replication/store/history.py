@@ -1,6 +1,10 @@
 """Decide which snapshots a node deletes. No IO.
 
 A snapshot is deleted only if one that stays descends from it. So writes that lost out in a failover are never deleted.
+
+A higher position does not imply that a snapshot contains a lower one: the old home may have written more after the copy
+from which the new home started. Each term therefore lists its *ancestors*, the positions at which earlier terms ended
+for its data. The list keeps 32 terms. An older snapshot counts as diverged, which errs towards keeping it.
 """
 
 from __future__ import annotations
