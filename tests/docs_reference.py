@@ -25,6 +25,7 @@ from simulations.report.text import summary
 from simulations.run import Run
 from simulations.scenarios.library import find
 from simulations.scenarios.reader import key_of
+from tests import docs_problems
 from tests.docs_tour import with_block
 from tests.engines.differential import differences
 from tests.routes import ROUTES
@@ -134,6 +135,11 @@ BLOCKS: dict[str, tuple[tuple[str, Callable[[], str]], ...]] = {
         ("hosts", lambda: differences.as_markdown(differences.HOSTS)),
         ("networks", lambda: differences.as_markdown(differences.NETWORKS)),
         ("swarm", lambda: differences.as_markdown(differences.SWARM)),
+    ),
+    "reference/problems.md": (
+        ("degrading", lambda: docs_problems.problems(degrades=True)),
+        ("faults", docs_problems.faults),
+        ("other", lambda: docs_problems.problems(degrades=False)),
     ),
     "reference/config.md": (("settings", settings),),
     "reference/api.md": (("routes", routes), ("statuses", statuses)),

@@ -1,5 +1,8 @@
 """Keep the agent and the DNS server running when the host's memory is short.
 
+The programs that set up the host's network and mounts, or carry its traffic, keep the agent's OOM score. Services of
+the process runtime, transfers and backups are ``unprotected``.
+
 The DNS server runs this module too, so it imports little. An OOM score belongs to the whole process, and so does the
 state here.
 """

@@ -68,8 +68,12 @@ def logs(
     """Show the logs of containers on all nodes.
 
     TIME is a duration before now (10m, 1h30m, 2d), a date with an optional time and zone (2026-03-01, 2026-03-01T14:30,
-    2026-03-01T14:30:00Z), or a Unix time. Without a zone, it is local time. A replica whose lines cannot be filtered by
-    time is left out with a warning, and the exit code is 1.
+    2026-03-01T14:30:00Z), or a Unix time. Without a zone, it is local time. The process runtime does not record times,
+    so its replicas are left out with a warning, and the exit code is 1. Unlike in Docker, --tail counts only the lines
+    between --since and --until.
+
+    Each host dates its lines with its own clock. To sort the lines of several containers by time, pipe the output of
+    --timestamps into: sort -t '|' -k 2
     """
     agent = client(context)
     if previous and follow:

@@ -46,6 +46,10 @@ def add(
 
     The URL is a webhook (https://…), or names a service as in Apprise: ntfys://ntfy.sh/TOPIC, slack://TOKEN,
     mailtos://USER:PASSWORD@HOST?to=ADDRESS and others. It is a secret, which no command shows again.
+
+    The other schemes are pagerduty, discord, tgram, pover, gotify, matrix, mmost, rocket, zulip, gchat, workflow
+    (Teams), signal, json and form. The options that use files on the host or hide a failure are refused: template,
+    pgp…, wkd and optional. A cluster can have eight receivers.
     """
     if context.args:
         raise BadInput("expected one URL", hint="put it in single quotes")

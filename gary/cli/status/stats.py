@@ -43,7 +43,9 @@ def stats(
     """Show the CPU and memory usage of replicas and hosts, until Ctrl-C.
 
     For a replica, 100% CPU is one full CPU, as in 'docker stats'. For a host, it is all of its CPUs. A host's figures
-    include everything that runs there.
+    include everything that runs there. If it has a cgroup limit, as in LXC, that is its total.
+
+    A replica's memory is counted as in 'docker stats', or as PSS for a plain process and without a memory cgroup.
     """
     from gary.cli.output import live
     from gary.cli.status.stats_output import stats_page

@@ -21,7 +21,22 @@ def what_if(
     ] = None,
     as_json: AsJson = False,
 ) -> None:
-    """Predict what happens to each replica and address if a host dies now. Nothing is changed."""
+    """Predict what happens to each replica and address if a host dies now. Nothing is changed.
+
+    The outcome for a replica is one of:
+
+    \b
+        stays down    it waits for its data or for you
+        does not fit  no other host can take it
+        fails over    it starts from a copy of its data
+        moves         it starts on another host
+        ends          its service is global
+
+    The prediction uses the agents' own rules, for all applications that you may see. The target host is only likely.
+    It knows only the faults that the agents have noticed. It assumes that the new host can get the image, has the host
+    paths and external volumes that the service mounts, and can run a claim command. It does not follow dependencies:
+    a web server counts as running even if its database stays down.
+    """
     from gary.cli.status.what_if_facts import cluster_facts
     from gary.cli.status.what_if_output import loss_page, losses_table
 

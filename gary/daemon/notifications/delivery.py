@@ -1,4 +1,7 @@
-"""Execute the core's requests for notifications. Each message gets its own short-lived process, ``notifier``."""
+"""Execute the core's requests for notifications. Each message gets its own short-lived process.
+
+That process, ``sender_process``, takes up to about 60 MB.
+"""
 
 from __future__ import annotations
 
