@@ -46,7 +46,7 @@ _COMPUTED_DEFAULTS = {
     "key_socket_group": "no key socket",
     "content_port": "the port of `bind` plus 2, or else any free port",
     "replication_dir": "`replication` in the state directory",
-    "bind": "`0.0.0.0:7946`, or `[::]:7946` [with IPv6](../operating/addresses.md#ipv6)",
+    "bind": "`0.0.0.0:7946`, or `[::]:7946` [with IPv6](../operating/installing.md#ipv6)",
     "advertise": "the `bind` address, or the address of the default route",
 }
 

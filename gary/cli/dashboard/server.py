@@ -1,4 +1,7 @@
-"""Serve the dashboard on loopback. Every path begins with a random token, which only the user's terminal shows."""
+"""Serve the dashboard on loopback. Every path begins with a random token, which only the user's terminal shows.
+
+Requests with a foreign ``Host`` or ``Origin`` header are refused.
+"""
 
 from __future__ import annotations
 
