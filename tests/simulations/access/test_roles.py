@@ -143,6 +143,19 @@ def test_a_deployer_gains_no_access_by_a_file_or_by_run(service, reason):
     assert scene.state.spec == scene.spec
 
 
+def test_a_deployer_keeps_or_drops_an_admins_log_driver_but_chooses_none():
+    syslog = {"log_driver": "syslog", "log_options": (("syslog-address", "udp://192.0.2.1:514"),)}
+    scene = Scene(**syslog)
+    scene.grant("deploy")
+    scene.run("restart", app="shop")
+    scene.run("deploy", spec=to_json(scene.changed(environment=(("VERSION", "2"),))))
+    for other in ({"log_options": (("syslog-address", "unix:///run/other.sock"),)}, {"log_driver": "gelf"}):
+        assert "changes the logging of web" in scene.refusal("deploy", spec=to_json(scene.changed(**other)))
+        assert "logging" in scene.refusal("run", app="shop", service="web", spec=to_json(scene.changed(**other)))
+    scene.run("deploy", spec=to_json(scene.changed(log_driver="local", log_options=())))
+    assert "log-driver:syslog" in scene.refusal("deploy", spec=to_json(scene.spec))
+
+
 @pytest.mark.long
 def test_a_deployer_keeps_but_does_not_choose_a_backup_repository():
     scene = Scene()

@@ -174,6 +174,7 @@ def _added_access(here: CommandedNode, state: State, spec: Spec, *, has_images: 
     for field, value in admin_values(replace(spec, backup=None)):
         if (field, value) not in chosen:
             yield f"it sets {_KEYS.get(field, field)}"
+    yield from _added_logging(old, spec)
     yield from _exposed_credentials(old, spec, has_images=has_images)
     yield from _ports_of_agents(here, old, spec)
     yield from (f"it adds the domain {name}" for name in sorted(_domains(spec) - _domains(old)))
@@ -186,10 +187,19 @@ def _host_access(application: str, service: Service) -> str:
         return "it has settings that this node does not know"
     use, own = host_use(service), application_directory(application)
     access = tuple(each for each in use.access if each[0] is not Access.ADDRESSES)
-    resources = tuple(each for each in use.resources if not each.startswith("image:"))
+    resources = tuple(each for each in use.resources if not each.startswith(("image:", "log-driver:")))
     of_others = (path for path in host_paths(service) if is_application_path(path) and not is_within(path, own))
     needs = _NO_HOST_ACCESS.needs(replace(use, access=access, resources=resources, paths=(*use.paths, *of_others)))
     return next((cause for _, cause in needs), "")
+
+
+def _added_logging(old: Spec, spec: Spec) -> Iterator[str]:
+    """The engine runs a log driver as root on the host. Only who chooses its options gains by that, not a container."""
+    chosen = {(service.log_driver, service.log_options) for service in old.services}
+    for service in spec.services:
+        if (service.log_driver, service.log_options) not in chosen:
+            drivers = (each for each in host_use(service).resources if each.startswith("log-driver:"))
+            yield from (f"it changes the logging of {service.name} (the service would use {each})" for each in drivers)
 
 
 def _changed_backups(state: State, spec: Spec) -> Iterator[str]:
