@@ -7,7 +7,7 @@ import typer
 
 from gary.cli.application_names import query_application
 from gary.cli.exit_codes import BadInput
-from gary.cli.options import AsJson, OptionalApp, client
+from gary.cli.options import AsJson, OptionalApp, Verbose, client
 from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_json, print_stderr, show
 from gary.model.errors import CommandError, ErrorCode
@@ -22,7 +22,9 @@ class Format(StrEnum):
     PROMETHEUS = "prometheus"
 
 
-@subcommand("gary endpoints shop", "gary endpoints shop --format prometheus --port 9090 > shop.json")
+@subcommand(
+    "gary endpoints shop", "gary endpoints shop -v", "gary endpoints shop --format prometheus --port 9090 > shop.json"
+)
 def endpoints(
     context: typer.Context,
     app: OptionalApp = None,
@@ -42,11 +44,13 @@ def endpoints(
     network: Annotated[
         str | None, typer.Option(metavar="NAME", help="Use only the targets' addresses in this private network.")
     ] = None,
+    verbose: Verbose = False,
     as_json: AsJson = False,
 ) -> None:
-    """List an application's published ports, floating addresses and DNS names.
+    """List an application's published ports and floating addresses.
 
-    Only the ports of healthy replicas are listed. A SLOT is one replica, such as web/1.
+    Only the ports of healthy replicas are listed. A SLOT is one replica, such as web/1. --verbose adds the DNS names in
+    the application's private networks.
     """
     if format is not Format.PROMETHEUS and (ports or network):
         raise BadInput("--port and --network need --format prometheus")
@@ -58,7 +62,7 @@ def endpoints(
     else:
         from gary.cli.networks.endpoints_output import endpoints_table
 
-        show(endpoints_table(answer))
+        show(endpoints_table(answer, is_verbose=verbose))
 
 
 def _print_targets(answer: "EndpointsReply", ports: list[int], network: str) -> None:

@@ -14,7 +14,8 @@ if TYPE_CHECKING:
     from gary.protocol.replies.status import EndpointsReply
 
 
-def endpoints_table(answer: EndpointsReply) -> RenderableType:
+def endpoints_table(answer: EndpointsReply, *, is_verbose: bool = False) -> RenderableType:
+    """Each replica has several DNS names in each network, so they are listed only on request."""
     table = TextTable(
         "SERVICE", "SLOT", "NODE", "ENDPOINT", "CONTAINER PORT", spare=("CONTAINER PORT", "SERVICE", "NODE")
     )
@@ -23,8 +24,9 @@ def endpoints_table(answer: EndpointsReply) -> RenderableType:
         table.add(row["service"], row["slot"], row["node_name"], *ports)
     addresses = address_parts(answer["addresses"])
     # An application with only ingress ports has no endpoint of a replica.
-    parts = [table, *addresses] if answer["endpoints"] or not addresses else addresses[1:]
-    return Group(*parts, *(["", dns_table(answer)] if answer["names"] else []))
+    parts = [table, *addresses] if answer["endpoints"] else addresses[1:] or ["No healthy replica publishes a port."]
+    names = dns_table(answer) if is_verbose else "Add --verbose to list the DNS names in its private networks."
+    return Group(*parts, *(["", names] if answer["names"] else []))
 
 
 def dns_table(answer: EndpointsReply) -> RenderableType:

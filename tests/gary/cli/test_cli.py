@@ -522,6 +522,32 @@ def test_each_slot_keeps_its_own_log_prefix_colour() -> None:
     assert prefixes.of("web/1") == ("web/1 | ", 36)
 
 
+@pytest.mark.parametrize(
+    ("flags", "shown"),
+    [
+        ("--tail 2", "bc"),
+        ("-n 0", ""),
+        ("-n 9", "abc"),
+        ("--since 200", "bc"),
+        ("--since 1h", ""),
+        ("--since 300 -n 2", "c"),
+        ("-n 1 -f", "cd"),
+    ],
+)
+def test_events_are_limited_by_time_and_number(
+    agent: AgentDouble, commands: PreparedCommands, monkeypatch: pytest.MonkeyPatch, flags: str, shown: str
+) -> None:
+    events, stream = [an_event(text, at=100 * number) for number, text in enumerate("abcd", 1)], commands.stream
+
+    def with_a_new_event_if_followed(op: str, args: Any) -> Any:
+        commands.answers = {"events": events if args.get("follow") else events[:3]}
+        return stream(op, args)
+
+    monkeypatch.setattr(commands, "stream", with_a_new_event_if_followed)
+    result = gary(agent, "events", *flags.split())
+    assert (result.exit_code, "".join(line[-1] for line in result.stdout.splitlines())) == (0, shown)
+
+
 def test_events_are_one_line_each(agent: AgentDouble, commands: PreparedCommands) -> None:
     item = {"at": 0, "node": "a" * 32, "node_name": "node-a", "kind": "started", "deployment": "shop", "slot": "web/1"}
     commands.answers = {"events": [item | {"message": "runs"}, {"lost": 2}]}

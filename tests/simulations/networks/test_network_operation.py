@@ -81,7 +81,8 @@ def test_endpoints_shows_the_dns_names_even_on_a_member_without_containers() -> 
         assert {row["name"]: tuple(row["addresses"]) for row in answer["names"]} == {
             name: addresses for name, addresses in applied.names if not name.endswith(".shop_default")
         }
-        assert ["db", "default", *dict(applied.names)["db"]] in shown(endpoints_table(answer))
+        assert ["db", "default", *dict(applied.names)["db"]] in shown(endpoints_table(answer, is_verbose=True))
+        assert [row[0] for row in shown(endpoints_table(answer)) if row] == ["No", "Add"]
 
 
 @pytest.mark.long
