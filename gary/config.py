@@ -128,6 +128,7 @@ class AgentConfig:
       the handover.
     - ``metrics_bind``: the TCP ``host:port`` that serves ``/metrics`` to Prometheus. If empty, only the socket serves
       it.
+    - ``metrics_applications``: whether the metrics include those that name applications.
     - ``vouch``: whether this node may hold the private key of the cluster's root CA.
     - ``network_port``: the UDP port of the tunnel between hosts. 0 disables private networks.
     - ``network_mtu``: the MTU of private networks.
@@ -165,6 +166,7 @@ class AgentConfig:
     network_range: str = DEFAULT_NETWORK_RANGE
     network: str = "linux"
     metrics_bind: str = ""
+    metrics_applications: bool = False
     vouch: bool = True
     log_format: str = "text"
     log_level: str = "info"
@@ -646,6 +648,7 @@ _SETTINGS = (
     _Setting("disk_free_mb", "--disk-free-mb", _count),
     _Setting("replication_dir", "--replication-dir", _directory),
     _Setting("metrics_bind", "--metrics-bind", _address),
+    _Setting("metrics_applications", "--metrics-applications", _flag),
     _Setting("vouch", "--vouch", _flag),
     _Setting("log_format", "--log-format", _choice(*LOG_FORMATS)),
     _Setting("log_level", "--log-level", _choice(*LOG_LEVELS)),

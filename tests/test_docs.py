@@ -289,6 +289,7 @@ def test_metrics_in_the_reference_are_counted_somewhere() -> None:
         "transport": ("gossip/nng.py", "gossip/traffic.py"),
         "agent": ("gary/core/**/*.py", "gary/daemon/daemon.py"),
         "node": ("gary/core/metrics.py", "gary/core/commands/problem_json.py"),
+        "application": ("gary/core/commands/status/application_metrics.py",),
         "content": ("gary/transfer/**/*.py", "gary/daemon/**/*.py"),
         "loop": ("gary/daemon/loop_stalls.py",),
         "names": ("gary/network/dns/server.py",),

@@ -466,6 +466,11 @@ class Daemon:
         self._metrics.add_counters("transport", self._transport.counters)
         self._metrics.add_gauges("node", agent.gauges)
         self._metrics.add_gauges("node", partial(_problem_gauges, agent))
+        if self._config.metrics_applications:
+            from gary.core.commands.status import application_metrics
+
+            self._metrics.add_gauges("application", lambda: application_metrics.gauges(agent.here))
+            self._metrics.add_counters("application", lambda: application_metrics.counters(agent.here))
         self._metrics.add_counters("content", lambda: self._content.counters)
         self._metrics.add_gauges("content", self._content.gauges)
         self._metrics.add_counters("sockets", self._sockets.counters)

@@ -202,6 +202,13 @@ def agent(
             help="Also serve Prometheus /metrics at this TCP address. Default: only on the agent's socket.",
         ),
     ] = None,
+    metrics_applications: Annotated[
+        bool | None,
+        typer.Option(
+            "--metrics-applications/--no-metrics-applications",
+            help="Add metrics for each application. Whoever reaches the metrics port then sees its name. Default: no.",
+        ),
+    ] = None,
     vouch: Annotated[
         bool | None,
         typer.Option(

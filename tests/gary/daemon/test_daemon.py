@@ -87,6 +87,20 @@ async def test_an_unreachable_engine_is_reported_as_an_event() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("is_enabled", [False, True])
+async def test_metrics_name_an_application_only_with_the_setting(is_enabled: bool) -> None:
+    async with daemon(metrics_applications=is_enabled) as started:
+        await slot_after(started, program("raise SystemExit(1)"), lambda slot: slot["restarts"] >= 1)
+        lines = [line for line in started.metrics().decode().splitlines() if "shop" in line]
+    found = {name: float(value) for name, value in map(str.split, lines)}
+    assert bool(found) == is_enabled
+    if is_enabled:
+        assert found['gary_application_restarts_total{application="shop",replica="1",service="web"}'] >= 1
+        assert found['gary_application_replicas_wanted{application="shop",service="web"}'] == 1
+        assert sum(value for name, value in found.items() if "_verdict" in name) == 1
+
+
+@pytest.mark.long
 async def test_the_configured_network_and_range_are_used_and_dns_counters_become_metrics(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -10,6 +10,7 @@ import pytest
 
 from gary.core.backups.planning import coordinator
 from gary.core.backups.slot_backup import ABANDONED_S
+from gary.core.commands.status import application_metrics
 from gary.core.deployments.backups.backup_history import OVERDUE_S
 from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.documents.state import State
@@ -468,6 +469,8 @@ def test_a_schedule_makes_each_backup_once_and_retention_spares_other_clusters()
     assert (len(it.ids()), foreign in it.ids(), len(it.repository.snapshots)) == (3, True, 3 * 2)
     assert not any(TORN in snapshot.contents for snapshot in it.repository.snapshots.values())
     assert it.member.agent.gauges()["backup_age_seconds"] == pytest.approx(30, abs=2)
+    ages_s = application_metrics.gauges(it.member.agent.here)["backup_age_seconds"]
+    assert ages_s == {(("application", "shop"),): pytest.approx(30, abs=2)}
     with pytest.raises(CommandError, match="several clusters"):
         Site(None, hosts=1, seed=4, after=it).restore(**GIVEN)
 

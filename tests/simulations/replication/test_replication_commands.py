@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from gary.api.server import Answer, Arguments
+from gary.core.commands.status import application_metrics
 from gary.spec import Partition
 from gary.spec.replication import Replicate
 from simulations.cluster import reply_items
@@ -239,6 +240,9 @@ def test_a_late_copy_shows_everywhere_until_it_recovers(it: Console, jump_s: flo
     assert f"the copy of shop/web/1 on {lost.name} is unreachable" in [finding["what"] for finding in findings]
     gauges = it.home.agent.gauges()
     assert (gauges["copies_late"], gauges["copy_age_seconds"] > 30) == (1, True)
+    ages_s = application_metrics.gauges(it.home.agent.here)["copy_age_seconds"]
+    late_copy = (("application", "shop"), ("data", "web/1"), ("host", lost.name))
+    assert (len(ages_s), [labels for labels, age_s in ages_s.items() if age_s > 30]) == (2, [late_copy])
     it.cluster.start(lost)
     it.cluster.run(15.0)
     late, recovered = (message for message in events(it.home) if message.startswith("the copy on"))

@@ -18,6 +18,7 @@ from gary.compose import load
 from gary.core.agent import Agent
 from gary.core.commands.doctor.conditions import application_findings
 from gary.core.commands.problem_json import PROBLEMS_MAX, problem_gauges
+from gary.core.commands.status import application_metrics
 from gary.protocol.operations import OPERATIONS
 from gary.runtime.memory import Behaviour
 from gary.spec import Partition, Spec
@@ -62,6 +63,9 @@ class Shop:
         assert self.events() == [f"began on {line}"]
         assert isinstance(agent, Agent)
         metrics.add_gauges("node", lambda: problem_gauges(agent.here))
+        own = application_metrics.gauges(agent.here)
+        assert own["problem"][("application", "shop"), ("cause", code)] == 1
+        assert [dict(labels)["verdict"] for labels, value in own["verdict"].items() if value] == ["degraded"]
         assert f'gary_node_problems{{cause="{code}",host="{self.host.name}"}} 1.0' in metrics.render().decode()
 
     def deploy_progress(self) -> Progress:

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 def summary(state: State, view: ClusterView, deployment: str, names: Naming) -> DocumentSummary:
     assert state.effective is not None
-    healthy = _healthy_slots(state, view)
+    healthy = healthy_slots(state, view)
     exited = job_json.exited(state, (assignment_of(state, view, slot) for slot in healthy))
     claims = claim_commands(state)
     services = [service for service in state.services.values() if service.name not in claims]
@@ -50,7 +50,7 @@ def summary(state: State, view: ClusterView, deployment: str, names: Naming) -> 
     }
 
 
-def _healthy_slots(state: State, view: ClusterView) -> list[Slot]:
+def healthy_slots(state: State, view: ClusterView) -> list[Slot]:
     return [
         slot
         for slot, assignment in current_assignments(state, view).items()
