@@ -13,7 +13,7 @@ from gary.cli.times import parse_time_s
 from gary.protocol import operations as ops
 
 if TYPE_CHECKING:
-    from gary.protocol.replies.common import Gap
+    from gary.protocol.replies.common import Empty, Gap
     from gary.protocol.replies.events import EventRow
 
 
@@ -41,11 +41,11 @@ def events(
     since_s = None if since is None else float(parse_time_s(since, time.time()))
     agent = client(context)
 
-    def read(*, follow: bool) -> "Iterator[EventRow | Gap]":
+    def read(*, follow: bool) -> "Iterator[EventRow | Gap | Empty]":
         items = agent.stream(ops.EVENTS, app=deployment and deployment.lower(), follow=follow)
         return (each for each in items if since_s is None or "at" not in each or each["at"] >= since_s)
 
-    def read_tail(count: int) -> "Iterator[EventRow | Gap]":
+    def read_tail(count: int) -> "Iterator[EventRow | Gap | Empty]":
         """A followed stream does not mark where its past events end, so they are first read alone."""
         past = [each for each in read(follow=False) if "at" in each or "lost" in each]
         yield from past[max(0, len(past) - count) :]
