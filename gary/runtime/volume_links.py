@@ -2,6 +2,12 @@
 
 The engine follows the link at each start of a container, so Gary can change it while containers refer to the volume.
 Docker neither removes nor prunes such a volume, unless the link's target does not exist. Functions block.
+
+A volume with ``o: bind`` would not do: the engine cannot replace one while a stopped container refers to it, and keeps
+its old mount while any container uses it.
+
+The link of a closed name leads to an explanation that is too long for a file name. ``docker volume rm`` prints that
+text. The runtime leaves linked volumes out of its listings, and replaces one when Gary creates a volume with its name.
 """
 
 from __future__ import annotations

@@ -2,6 +2,15 @@
 
 The server sends a plaintext greeting, and then TLS 1.3 starts. Each message is a four-byte length followed by a JSON
 object. ``{"data": n}`` is followed by n raw bytes. ``{"error": reason}`` closes the session.
+
+The client checks the certificate against its ticket before it sends anything. These are the requests and their
+responses:
+
+- ``ticket``, ``content``: an empty message; for an upload, then ``missing`` with a list of digests.
+- ``get`` with a digest, ``offset``: ``size``, then chunks of ``data``; ``wait`` four times a second while no data is
+  available, with the transfers that the source waits for, so that a client detects a cycle.
+- ``check`` with a digest: an empty message, after the worker has hashed its copy and deleted it if it is corrupt.
+- ``put`` with a digest, ``size``: ``offset``, and after the client's chunks ``missing``.
 """
 
 from __future__ import annotations

@@ -6,6 +6,8 @@ base time plus the target. The rates on a link add up to its capacity, so any nu
 
 As in LEDBAT++, transfers slow down regularly. The queue then empties, and one that began behind the others finds the
 true base. The wall clock sets those times, so that they are the same on all hosts.
+
+The target is a quarter of the base, within ``TARGET_S_MIN`` and ``TARGET_S_MAX``.
 """
 
 from __future__ import annotations

@@ -1,6 +1,9 @@
 """Make a stream once for several readers, and continue a stream in the middle.
 
 A stream is a sequence of chunks, in which an empty one stands for each second without data.
+
+Holders share the stream of an increment, so the home reads it once. The fastest sets the speed, and one that falls
+32 MiB behind continues with a stream of its own.
 """
 
 from __future__ import annotations

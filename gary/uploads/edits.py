@@ -6,6 +6,21 @@ open for writing, which a lease tells (see ``F_SETLEASE`` in fcntl(2)). Otherwis
 
 A *journal* beside the path records that it was unwritten, with the listings before and after the edit. An interrupted
 edit continues from there, also towards another version, and also from a snapshot on another host.
+
+A writable path counts as unwritten while its content hash equals that of an upload. The hash leaves out the writable
+mounts inside it, and the empty files that the engine creates as mount points. A path that is much larger than its
+uploads is not read.
+
+- Plan (``gary/core/commands/volumes/mounts/edits.py``): The deploy asks the path's hosts. It sends the new upload only
+  if one of them may take it, and lists the hashes that it ``replaces``. That list is part of the fingerprint, so the
+  containers are replaced.
+- Start (here): The host checks the hash again, writes a journal beside the path, and edits it in place. It keeps any
+  file that has changed meanwhile or is open for writing. It sets the modes that differ between the uploads that it has,
+  and records the edit in an extended attribute (``gary/uploads/applied.py``).
+- Report (``gary/core/commands/volumes/mounts/left_edits.py``): The CLI sends the digests of the user's files. A member
+  compares them with the last two uploads, and the host compares only the files that differ.
+- Rollback (``gary/core/commands/volumes/mounts/rolled_back_edits.py``): The earlier upload takes the place of the
+  user's files in the plan and the report.
 """
 
 from __future__ import annotations

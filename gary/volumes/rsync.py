@@ -2,6 +2,9 @@
 
 The receiver is rsync's client and the sender its server. Normally the client sends the server's command line. Here
 that is discarded, and each side builds its own from the same table.
+
+A pass uses zstd if both ends have it. The final pass may omit ``-S`` if the mount has no sparse files. If the copy has
+hard links, it rewrites every file instead of comparing checksums, to separate names that are no longer linked.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""This node's part in backups and restores. ``docs/internals/backups.md`` describes both."""
+"""This node's part in backups and restores. ``docs/internals/storage.md`` describes both."""

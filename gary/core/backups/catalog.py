@@ -3,6 +3,11 @@
 A backup is a set of snapshots with the same ``backup`` tag. Its *manifest* is written last, and lists the others. A
 backup is complete if its manifest and as many parts as the manifest's tag counts exist. Nothing else is ever restored,
 or counted by retention.
+
+A wrong clock must not change the order of backups. So the tag ``started`` is the Unix time, raised above every earlier
+value in the document and the repository. It can therefore lie in the future, and listings and retention use the
+manifest's tag ``date`` instead. Manifests of Gary 0.16 and earlier lack it, and are dated by the lower of ``started``
+and restic's own time.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Check a repository after a backup. restic does not read the data that a new backup shares with earlier ones."""
+"""Check a repository after a backup. restic does not read the data that a new backup shares with earlier ones.
+
+The check runs without a lock, so that it delays no other backup. After errors, it is repeated with the lock.
+"""
 
 from __future__ import annotations
 

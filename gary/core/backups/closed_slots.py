@@ -2,6 +2,9 @@
 
 Such a slot is not healthy, so no load balancer, proxy or floating address leads to it. The host's firewall closes the
 other ways: published ports, and the container's own names and addresses. The rules outlive the agent, but not a reboot.
+
+Loading into a container without ports would not do: replacing that container afterwards would lose what a database has
+loaded only into memory.
 """
 
 from __future__ import annotations

@@ -5,6 +5,8 @@ deleted, and covers all data that was there when it began. What is written meanw
 
 A failover does not wait for a scrub. So the holders begin one when the home goes down, and the new home verifies the
 snapshot that it has started with: its service may delete or rewrite a file that it cannot read.
+
+The rates apply to each group. A scrub begins again when the agent restarts.
 """
 
 from __future__ import annotations

@@ -1,4 +1,14 @@
-"""Pull a group's snapshots from other members, and offer them this node's."""
+"""Pull a group's snapshots from other members, and offer them this node's.
+
+An interrupted pull asks the same host for the same snapshot again, even if there are newer ones. The source needs no
+state for that, so its agent may restart in between. A holder reports a problem with the home only after four more
+attempts without progress, so the home does not replace it because of a bad link. The pull begins again in these cases:
+
+- The holder's agent restarts.
+- The holder pulls from another host, or from a later term.
+- The source no longer has the snapshot, which can happen after its agent has restarted, or makes another stream, as
+  after an upgrade of ``zstd``.
+"""
 
 from __future__ import annotations
 

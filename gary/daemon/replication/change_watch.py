@@ -2,6 +2,10 @@
 
 inotify and fanotify miss writes through ``mmap``, and slow down all others. The transaction numbers in a btrfs tree
 show every change, and reading them costs no IO. One thread polls all stores, so that an idle agent wakes up rarely.
+
+The watch also asks btrfs whether the image has unwritten data. It forces a btrfs commit every 30 s, and when it must
+find out which of an image's groups has changed. On the host's own btrfs, it notices unsynced writes only at those
+commits.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 A write into a part of an image for which the host has no room fails with an IO error. So this cannot wait for the
 core's requests, which may be a minute apart.
+
+If the host has no room for a chunk that btrfs has already begun, the agent preallocates the image's free space in a
+nameless file. The service then gets "No space left on device" until the whole chunk, of up to 1 GiB, is reserved.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Give the space that disk images no longer need back to the host."""
+"""Give the space that disk images no longer need back to the host.
+
+If a chunk at the end is in the way, ``btrfs balance`` first moves it. That needs Linux 5.17.
+"""
 
 from __future__ import annotations
 

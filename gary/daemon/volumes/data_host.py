@@ -1,6 +1,9 @@
 """Execute the requests of ``gary.core.io.data_requests``. The bytes move in the transfer worker, not in the agent.
 
 The requests about one copy run one at a time and in order. Any of them cancels a ``CopyData`` that is still running.
+
+To rsync, a volume that is being removed looks like one with fewer files. So after each mount the source asks its engine
+whether the volume still exists, and checks that the directory is the same.
 """
 
 from __future__ import annotations

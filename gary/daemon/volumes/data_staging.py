@@ -2,6 +2,9 @@
 
 Each step of a switch is one rename. The records and the files tell which steps are done, so it can be repeated after a
 crash. Only one method may run at a time for each copy. Methods raise ``DataError``, ``RuntimeFailure`` or ``OSError``.
+
+An existing volume keeps its name, so that a slot cannot choose an older anonymous volume later. On Podman, new volumes
+get ``o=uid=…,gid=…``, or the first start would reset the owner of their root.
 """
 
 from __future__ import annotations

@@ -1,8 +1,11 @@
 """Read ``docker save`` archives and write ``docker load`` archives as streams, without buffering large files.
 
 Engines use different archive layouts, and the manifest that identifies the files comes last. The reader therefore takes
-every file that may be an image config or a layer, and identifies it by its digest. ``docs/internals/content.md``
-describes the layouts.
+every file that may be an image config or a layer, and identifies it by its digest.
+
+In ``docker save``, a layer is ``ID/layer.tar`` before Docker 25, ``blobs/sha256/DIFF_ID`` since, and ``DIFF_ID.tar`` on
+Podman. The containerd store writes ``blobs/sha256/DIGEST``, often compressed and for all platforms. Gary reads all
+these, and writes one form that every engine loads. Only Podman cannot load an archive that omits layers it has.
 """
 
 from __future__ import annotations

@@ -1,4 +1,11 @@
-"""Download images and files into the blob store, load images into the engine, and serve downloads in progress."""
+"""Download images and files into the blob store, load images into the engine, and serve downloads in progress.
+
+The worker downloads the config first, then the layers that neither the store nor the engine has. One thread receives
+while another writes and hashes. The engine and other hosts read the file as it grows. They get the last byte only after
+the digest is verified, so an incomplete image is never loaded.
+
+After a wrong digest, 10 s of silence or 10 minutes of ``wait``, the download continues from the next source.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,13 @@
 
 Docker does not promise this layout, and only root may read it. So callers verify each blob by its digest, and use
 ``docker save`` for whatever they do not get here. Nothing is written.
+
+They need it for a wrong blob, an unreadable directory, Podman, remote engines, an upload to another host, and the
+containerd store before Docker 28 or without ``ctr``.
+
+A registry on loopback would not help. The classic store first compresses every layer that was built or loaded, which
+takes far longer than an export. With the containerd store, a push does not reveal the image's registries, so a deploy
+would still need an export.
 """
 
 from __future__ import annotations

@@ -1,6 +1,14 @@
 """Build image names and tags, and read IDs, digests and platforms from ``docker inspect`` data. No IO.
 
-``docs/internals/content.md`` explains the naming scheme.
+Gary never moves a user's tags. Images that it loads or pulls get a tag like
+``gary.local/web:1.2-amd64-0123456789abcdef``. The suffix is the start of the registry digest after a pull, and
+otherwise of the identity. An image that was loaded from another host may claim a registry digest that nothing has
+verified, so its suffix is a hash of both.
+
+A pinned image that was already in the engine gets a tag like
+``gary.local/held/89abcdef/web:1.2-amd64-0123456789abcdef``, where the eight digits identify the agent's state
+directory. Without this tag, the containerd store would drop the image when a build reuses its name, and a rollback
+would fail. The other tags do not identify the agent, so give each agent its own engine.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Keep a holder's connections between two small snapshots. A TLS handshake costs more than such a transfer."""
+"""Keep a holder's connections between two small snapshots. A TLS handshake costs more than such a transfer.
+
+The next snapshot still needs its own ticket. If the connection has broken meanwhile, the holder dials again.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,10 @@
 """Run ``btrfs send`` and ``zstd`` for a snapshot. The functions raise ``TransferFailed``, ``DataError`` or ``OSError``.
 
 ``gary.transfer.shared_stream`` says what a stream is.
+
+A snapshot that is being sent must have no other reader, which could get zeros on Linux 7.3. An increment of up to
+16 MiB is quickly made in memory, while a lock keeps backups out. Any other transfer sends a temporary snapshot of the
+snapshot, which costs a commit.
 """
 
 from __future__ import annotations

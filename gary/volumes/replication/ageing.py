@@ -7,6 +7,10 @@ most are rewritten, and only while enough is wasted.
 A rewrite goes through the page cache. If a direct write ends while its pages are dirty there, Linux fails the writer's
 next ``fsync`` with EIO (``dio_warn_stale_pagecache``). Programs close and reopen their files, so one direct writer
 stops the rewrites in the whole subvolume.
+
+The home measures the waste whenever a tenth of the data has been written. Each step comes just before a snapshot that
+it would take anyway, and covers at most as much as the services have changed since the last one. Data below 53 MiB and
+reflinked files are left alone.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@
 The start of an image is *reserved* with ``fallocate``. An image with live data also has a sparse *tail*, so that its
 services can allocate a large file at once. btrfs fills a device from the start, so a tail takes no space until it is
 needed, and all images of a host share its free space as their headroom.
+
+Two kinds of snapshot may use the free space that is left to the services: those of a handover, and one that replaces a
+snapshot with at least 8 MiB of deleted or overwritten data.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 Version 1 has no command for a hole, so an increment sends each changed hole as zeros. Version 2 has one, but Linux 6.1
 does not use it, and no kernel uses it for preallocated space.
+
+An increment uses version 2 of the stream if the sender has at least Linux 6.0, and both hosts btrfs-progs 6.0. With
+version 1, a changed hole arrives as zeros, and the holder pulls the whole snapshot if those do not fit.
 """
 
 from __future__ import annotations

@@ -1,6 +1,24 @@
 """The btrfs file system that holds an application's stores: an image file, or a directory on the host's own btrfs.
 
-All calls block, and raise ``DataError`` or ``OSError``. docs/internals/snapshots.md has the reasons for the options.
+All calls block, and raise ``DataError`` or ``OSError``.
+
+The options have these reasons:
+
+- ``fallocate``: btrfs turns read-only if a write of metadata finds the host's disk full. See ``disk_image_sizes``.
+- ``mkfs.btrfs -K``, ``nodiscard``, ``discard_max_bytes=0``: Formatting, deleting and ``fstrim`` would undo the
+  reservation.
+- ``-m single``, ``-n`` of one page: Each ``fsync`` writes about a quarter of the default's bytes. Checksums stay on.
+- ``-s 4096``: A file system with larger sectors cannot receive all reflinks. Before Linux 5.19 (5.15 with 64 KiB
+  pages), a sector must be a page.
+- ``noatime``: Reading a file would otherwise change the next snapshot.
+- ``flushoncommit``: A snapshot keeps the order of writes.
+- ``max_inline=0``: With ``flushoncommit``, kernels from before mid-2026 can deadlock when a program clones a small file
+  that is stored in the metadata. Each small file takes a sector instead.
+- ``compress=zstd:1``, while the image has no live data: A holder writes less. Live data stays plain, because databases
+  overwrite single pages.
+- ``mount -o loop``: It never attaches an image twice, and the kernel detaches the device after the last unmount.
+- direct IO on the loop device: The data is cached once. Gary goes without it if the host's file system refuses it.
+- ``chattr +C`` on an image that is on btrfs: The host's file system would otherwise need new space for each write.
 """
 
 from __future__ import annotations

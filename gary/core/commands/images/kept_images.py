@@ -2,6 +2,10 @@
 
 A kept image is the deployed one, or one that a node's engine has under a given ID. Other nodes get the latter from that
 node, which must therefore become a member.
+
+A deploy can keep the image of a container that Gary did not create. It then asks that node, which need not be a member
+yet, for the pin of the container's image ID. The node learns only the repository's name. This fails if a build has
+taken the image's tag in the containerd store, which then deletes the image even while a container runs it.
 """
 
 from __future__ import annotations

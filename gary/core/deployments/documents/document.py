@@ -49,6 +49,8 @@ network. The facts are decoded into a ``state.State``.
   virtuals/<node>/<network>/<service>    see ``addresses``; only by <node>
 
 For forward compatibility, a reader preserves and passes on unknown fields, states, roles and kinds of facts.
+
+The Automerge actor is the node ID plus 8 random bytes, which are new for each process.
 """
 
 from __future__ import annotations

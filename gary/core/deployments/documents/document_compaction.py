@@ -1,15 +1,15 @@
 """Document compaction: when a deployment's members switch to a new document (epoch), and what they copy into it.
 
-A document keeps its whole change history, so it grows. One member begins the next epoch by writing the facts that still
-matter into an empty document. The other members learn of it, fetch that document and add what it lacks. Both steps use
-the same function of the two documents, ``facts_to_copy``.
+A document keeps its whole change history, so it grows. The first live member in a hashed order begins the next epoch by
+writing the facts that still matter into an empty document. The other members learn of it, fetch that document and add
+what it lacks. Both steps use the same function of the two documents, ``facts_to_copy``.
 
 Members may switch in any order. Several may begin the same epoch at once, on different sides of a network partition,
 and all end up with the same document. No agreement is needed, so a lone member compacts on its own.
 
 These facts of other nodes are copied, and it is safe to drop the rest:
 
-- Removals, failure records and adjustments: always.
+- Removals, failure records, adjustments and operators, even revoked ones: always.
 - Specs: the latest of each instance, and those that a slot still runs or may be rolled back to. The others become
   placeholders, so that generations keep their numbers. Those before the latest record of numbers are dropped.
 - History records: those of the latest ``HISTORY_MAX`` generations.

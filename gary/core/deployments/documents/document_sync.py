@@ -2,6 +2,9 @@
 
 Every local or received change is written to disk first. Only then is it sent to other members or confirmed to a waiting
 caller (rule 3). This module does not decide what the document contains.
+
+``crdt.replica`` validates each change, and rebuilds the document if Automerge still panics. On disk, changes are
+appended, and a snapshot replaces them after every 400.
 """
 
 from __future__ import annotations

@@ -5,6 +5,14 @@ data that does not change needs no snapshots, and its copies do not get old.
 
 A *round* is a snapshot and its transfer to the first holder. Their duration stands for what they cost in CPU time, disk
 writes and traffic, and decides when the next round may begin. The wait for a holder and a whole copy do not count.
+
+Busy groups on one host share its time. So even under load, a group's interval is at least three times the sum of the
+other busy groups' rounds. A round that is longer than the group's own counts only with the group's length, so that a
+bulk writer does not hold up a small database.
+
+Each commit writes about 50 KB to the host's disk, however little has changed. A small round takes three on the home:
+for the snapshot, its Received UUID and its read-only flag. A holder needs a fourth to move the snapshot out of the
+sandbox's directory. Deletions wait for the next commit, and a snapshot replaces the home's periodic test write.
 """
 
 from __future__ import annotations

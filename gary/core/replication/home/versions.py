@@ -3,6 +3,10 @@
 A *version* is the fingerprint of a container's settings. The live data and each snapshot name, for each slot, the
 version that has been healthy on that data. The home forgets it, on disk, before another version starts. So on every
 node, the last snapshot that names a version has no write of a later one, also if that node has missed some snapshots.
+
+The new container may migrate shared data, so the home also forgets the versions of the services that share it and still
+await their update. If the snapshot fails, the update continues, and the one before it takes its place. A version that
+returns must be healthy for 10 s before it is named again, so a failed rollback does not count.
 """
 
 from __future__ import annotations

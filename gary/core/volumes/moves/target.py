@@ -1,4 +1,7 @@
-"""The target's steps of one data move: prepare, copy twice, switch to the copy, and take over the slots."""
+"""The target's steps of one data move: prepare, copy twice, switch to the copy, and take over the slots.
+
+The first pass is tried until six attempts in a row have made no progress, and each continues where the last ended.
+"""
 
 from __future__ import annotations
 
