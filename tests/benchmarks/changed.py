@@ -6,6 +6,8 @@ It works on a clone of the last commit in ``build/changed-benchmark``. Delete th
 record. Each bug starts from the same record of a passing run, so one failure does not affect the next order. Lint and
 the tests that look for a mutation's text are left out. The mutations run in random order, so that an interrupted
 benchmark is a fair sample.
+
+The mutations' scenarios are among the quick tests, so expect a lower rate for other bugs.
 """
 
 from __future__ import annotations

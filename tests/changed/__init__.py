@@ -9,6 +9,11 @@ An *input* is a string:
 
 Imports, cached functions and fixtures with a wide scope run once for many tests. Their inputs are *shared*: they count
 as inputs of the module that defines them.
+
+A hand-written cache or a reused worker process counts only for the first test that uses it.
+
+The plugin makes a failover simulation about a tenth slower. pytest-testmon 2.4 makes it three times as slow, and misses
+data files, child processes, shared fixtures and caches.
 """
 
 DELETION = "a deleted file"

@@ -1,4 +1,22 @@
-"""Decides which tests must run, and in which order."""
+"""Decides which tests must run, and in which order.
+
+Each kind of change selects these tests:
+
+- The body of a function: those that ran it.
+- A constant, signature or other module-level code: those that ran code in that module, or in one that imports it, even
+  indirectly.
+- Something that an import, a ``functools`` cache or a module or session fixture uses: as for module-level code, in the
+  module that defines it.
+- A page, a scenario, or source code that is read as text: those that opened the file.
+- A new file: those that listed its folder.
+- A deleted file: those that opened or listed anything in the checkout.
+- ``pyproject.toml``, ``requirements.lock``, the version of Python: all.
+- Any file: those that start a child process.
+- No change: those that are new, failed or were skipped.
+
+The last failures run first. Then come short tests that run much of the edited file, or whose names resemble the edit.
+Files without a selected test are not imported.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Run an application on real engines under faults, and judge it from outside. See docs/internals/chaos.md."""
+"""Run an application on real engines under faults, and judge it from outside. See docs/internals/testing.md.
+
+With ``--clusters 2``, the faults run in the order of the CPU time that they take, and those that saturate the cores run
+last, on one cluster.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,12 @@
-"""The application under test: its images and its Compose file. ``shop.go`` has its programs."""
+"""The application under test: its images and its Compose file. ``shop.go`` has its programs.
+
+``web`` has two replicas, an ingress port and a floating address. For each request it opens a new connection to one of
+four services: stateless pages, a PostgreSQL and a file server that fail over as one group, and a file server with
+``partition: heal``. Replication has its default settings. A scheduled job connects to the client once a minute.
+
+Each ``web`` replica also listens to the database with ``LISTEN``, and passes messages on to a subscriber outside the
+cluster. These connections are idle, have no keepalives, and are opened again only after an error.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The control: the same application under Docker Compose, on the one host that is the home of Gary's database."""
+"""The control: the same application under Docker Compose, on the one host that is the home of Gary's database.
+
+It has one replica of each service. It runs during the events that one host survives, and gets the same requests.
+"""
 
 from __future__ import annotations
 

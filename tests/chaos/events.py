@@ -1,4 +1,38 @@
-"""The events of an ordinary bad day, which one Docker host rides out, and hosts that die one after another."""
+"""The events of an ordinary bad day, which one Docker host rides out, and hosts that die one after another.
+
+Events are interruptions and routine operations. The control runs in all of them, except ``rollback`` and the deaths of
+hosts. ``judge`` explains the rules.
+
+- ``gap``: A host's packets are dropped for 8 to 10 s. Its link stays up. Rules: control, database.
+- ``pause``: Like ``gap``, and all of its processes stop. Rules: control, database.
+- ``flapping``: A link goes down for 3 s and up for 2 s, six times. Rules: control, database.
+- ``switch-reboot``: All links are down for 25 s, and the home's for 30 s. Rules: control, database.
+- ``network-blackout``: All packets are dropped for 90 s. Rules: control, database.
+- ``unpause-frozen``: All packets are dropped until Gary freezes the database. After a ``docker unpause``, Gary must
+  freeze it again within 10 s. Rules: database.
+- ``power-blackout``: All hosts lose power and boot.
+- ``packet-loss``: A host loses 5 % of its packets in each direction for 40 s. Rules: control, database, deaths.
+- ``slow-disk``: A host's processes get 150 IOPS for 40 s. This needs cgroup v1. Kernel threads have no limit. Rules:
+  control, database, deaths.
+- ``clock-ahead``, ``clock-behind``: An agent restarts with a wall clock that is 2 h off, for 40 s. Its engine and
+  containers keep the right time. Rules: control, database.
+- ``slow-copy``: The home's link has 120 ms and 10 Mbit/s, and its database gets 200 MB (``--copy``). Rules: database,
+  deaths, requests, latency.
+- ``far-deploy``: With 120 ms between all hosts, the application is updated and another one is deployed. Rules:
+  database, deaths, requests, spread.
+- ``rollback``: Deploy, drain and undrain a host, deploy, and roll back. Rules: database, deaths, requests.
+- ``docker-restart``: Docker takes 10 s to stop, and starts again. Its socket stays open, as with ``docker.socket``.
+  Rules: outage of 5 s.
+- ``agent-restarts``: All agents restart in turn while all cores are saturated. Rules: control, database.
+- ``last-host``: ``web`` has one replica. Its host dies, and the next one 75 s later. If that is the database's home,
+  the database may wait. Rules: outage of 10 s.
+- ``last-home``: Two hosts die 75 s apart. Neither is the database's home. Rules: outage of 10 s, database.
+- ``two-die``: Two of five hosts die at once. Neither is the database's home. Rules: database.
+- ``two-homes-die``: Of five hosts, the database's home dies, and the next one 75 s later.
+
+A pair such as ``slow-disk+gap`` has the second fault during the first, and the rules of the second. In a pair with
+``power-loss``, the first fault is on a host that survives.
+"""
 
 from __future__ import annotations
 

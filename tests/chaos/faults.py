@@ -1,4 +1,13 @@
-"""The faults of a chaos run, their targets, and the seeded choice of both."""
+"""The faults of a chaos run, their targets, and the seeded choice of both.
+
+The five network faults block a host's WireGuard packets, cut the path between two hosts, drop packets over 1,280 bytes,
+flush the firewall or change a host's address. Others fill a disk, make it or the replicated volumes return EIO, freeze
+or stop the engine, kill the agent, break runc, or boot a clone of a running host. A power loss kills all processes and
+drops the replicated volumes' unsynced writes. In ``power-cycle``, the host boots again at once. The ``-then-loss``
+faults cut the power soon after a firewall reload or a prune on the other hosts, or an agent restart. Reboots, deploys
+and moves count as faults too. ``paused-containers`` runs ``docker pause`` on a host's stateless replicas, which Gary
+must keep and report.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,43 @@
-"""Judges a recording. These are pure functions; ``docs/internals/chaos.md`` explains the rules."""
+"""Judges a recording. These are pure functions.
+
+- Outage: The time from a route's first failed request to its last, even if others succeed in between. The fault and its
+  repair are measured separately. Limit: 10 s for a network fault, 30 s for another, plus the length of an event's
+  interruption. At least 60 s for a route whose home was hit.
+- Lost write: An acknowledged write that is not in the list. Limit: none, unless the home lost its power, disk or agent.
+  Then only those of its last 30 s.
+- Stale read: A read that misses the last acknowledged write, although that write is in the list. Limit: none.
+- False ``whole``: The time for which one host said ``whole`` while requests failed. Limit: 10 s for a network fault,
+  30 s for another.
+- Active nodes: The hosts whose kernels have the address after the repair. Limit: exactly one.
+- Wrong advice: ``gary status`` advises a promotion, although the database serves all requests from 3 s before to 3 s
+  after. Limit: none, except on a host that is cut off.
+- Hanging subscriber: It misses the message that is published before the repair, or the one after it. Replicas on the
+  hosts that were hit must hear only the second. Limit: none. The test itself reconnects the subscriber outside after
+  ``power-blackout``, and after its host was exempt (see below).
+- Late reset: The time from the end of the database's outage until a replica's subscription is reset. Limit: 5 s.
+- Job delay: The time from a scheduled minute to the next run. Limit: 30 s, plus the length of an overload. No limit for
+  a run that is due before a cut-off host is back.
+
+Failed requests at a clone's own address are exempt from the outage. With ``--each-host``, so are those at a host that
+is off or whose tunnel is blocked.
+
+Some events have further rules:
+
+- Control: After the event, each route is served for good at most 3 s later than the control's. Except in overloads, no
+  replica loses its subscription.
+- Same outage: Each route has at most three more seconds with a failed request than the whole control.
+- Database: Each database keeps its container and its process.
+- Deaths: No agent declares a node dead.
+- Requests: No request fails. If a drain moves the floating address, the one round of requests that is open then may
+  fail.
+- Latency: For the routes of the home, the 95th percentile during the copy is at most twice that on the idle slow link.
+- Spread: Three replicas without constraints are on three hosts.
+
+``partition: heal`` allows two homes in a partition. So when its home is cut off, the file server with that setting is
+not compared with the control. It may serve stale reads until 30 s after the partition. It may lose the writes of that
+time and of the 30 s before the partition, but never all that it had. The time without the home's agent counts as such a
+partition, because no fence stops that home.
+"""
 
 from __future__ import annotations
 

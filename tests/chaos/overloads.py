@@ -1,4 +1,19 @@
-"""Events in which a container outside Gary exhausts the memory or the disk of small hosts."""
+"""Events in which a container outside Gary exhausts the memory or the disk of small hosts.
+
+These events run last, on *small hosts*, which need cgroup v1. Each has 900 MiB of memory. During the 30 s of an event,
+each also has only half a core, and 150 IOPS and 30 MB/s. A container outside Gary makes the load, on one host or, with
+the suffix ``-everywhere``, on all.
+
+- ``many-workers``: 30 workers of 35 MiB start again whenever the kernel kills them. The disks have 1,500 IOPS. Rules:
+  control, same outage, database, deaths.
+- ``memory-leak``: One process grows by 50 MiB a second, and starts again. Rules: control, same outage, database,
+  deaths.
+- ``large-write``: 1 GB is written again and again, with 100 MB in the disk's queue. Rules: control, database, deaths.
+
+No replica or daemon may be killed, no agent may stall for over 5 s, and status must name the cause. All OOM scores are
+500 higher than on a real host. The hosts share the code of Python and Docker with the machine, so it is never paged
+out.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Takes a cluster through a list of faults: inject, wait for recovery, repair, wait until settled, read all data."""
+"""Takes a cluster through a list of faults: inject, wait for recovery, repair, wait until settled, read all data.
+
+A lasting fault stays until all requests have succeeded for 7 s, or the outage is 10 s past its limit. A fault on a live
+host stays for at least 20 s, and the client watches for as long after an event. The next one begins when every host
+says ``whole`` and all copies exist. If that takes over 150 s, the fault fails, and the run continues on a new cluster.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,9 @@
 """Creates a minimal Debian system in a directory, and builds Gary's package for it.
 
 All its mounts are in namespaces that disappear when the test's process exits.
+
+To save time, most hosts start with Docker and Gary's dependencies installed. All filter reverse paths strictly. Apt and
+pip use files that were downloaded beforehand.
 """
 
 from __future__ import annotations

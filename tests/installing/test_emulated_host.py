@@ -1,6 +1,9 @@
 """Debian 13's own kernel, with systemd, cgroup v2, AppArmor and its Docker, in a cluster with two booted hosts.
 
 The tests share the hosts, and run in order. All hosts filter reverse paths strictly.
+
+This is the only test with cgroup v2's memory controller, and with Docker under AppArmor. All tests in QEMU run on one
+worker, because two guests make each other's agents time out.
 """
 
 import pytest

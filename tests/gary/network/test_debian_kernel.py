@@ -2,6 +2,10 @@
 fence and client addresses on Debian 12's.
 
 The other tests use the kernel of their machine, and ``wireguard-go`` where that has no WireGuard.
+
+A guest reads the machine's files over 9p, and reaches no network but the test's. Its output goes to the file
+``console`` in the test's temporary directory. The WireGuard test fails if it skips a contract test, if the
+``wireguard`` module was not loaded, or if ``tun`` was, which would allow ``wireguard-go``.
 """
 
 from __future__ import annotations
