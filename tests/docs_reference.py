@@ -143,8 +143,8 @@ BLOCKS: dict[str, tuple[tuple[str, Callable[[], str]], ...]] = {
     ),
     "reference/config.md": (("settings", settings),),
     "reference/api.md": (("routes", routes), ("statuses", statuses)),
-    "operating/simulating.md": (("run", example_run), ("faults", faults)),
-    "internals/lifeguard.md": (
+    "reference/scenarios.md": (("run", example_run), ("faults", faults)),
+    "../simulations/README.md": (
         ("accuracy", lifeguard(accuracy_markdown)),
         ("cost", lifeguard(cost_markdown)),
     ),

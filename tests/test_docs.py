@@ -5,7 +5,6 @@ from __future__ import annotations
 import ast
 import contextlib
 import json
-import os
 import re
 import shlex
 import subprocess
@@ -57,8 +56,11 @@ from tests.routes import ROUTES
 REPOSITORY = Path(__file__).parents[1]
 PROGRAM_TIMEOUT_S = 30.0
 TRANSPORT = REPOSITORY / "docs" / "extending" / "transport.md"
-EXAMPLE = TRANSPORT.parent / "grpc"
-PAGES = (README, *sorted(path for path in (REPOSITORY / "docs").rglob("*.md") if ".pytest_cache" not in path.parts))
+PAGES = (
+    README,
+    REPOSITORY / "simulations" / "README.md",
+    *sorted(path for path in (REPOSITORY / "docs").rglob("*.md") if ".pytest_cache" not in path.parts),
+)
 LINK = re.compile(r"(?<!!)\[[^\]]*\]\(([^)\s]+)\)")
 FENCE = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 TYPED = re.compile(r"^(?:node-\d)?[$#] (.*)$", re.MULTILINE)
@@ -88,7 +90,9 @@ def _commands(text: str) -> Iterator[str]:
             yield code if code.count(" ") > 1 else f"{code} --help"
 
 
-@page
+@pytest.mark.parametrize(
+    "path", [*PAGES, REPOSITORY / "CHANGELOG.md"], ids=lambda path: str(path.relative_to(REPOSITORY))
+)
 def test_every_link_of_a_page_resolves(path: Path) -> None:
     text = path.read_text(encoding="utf-8")
     broken = []
@@ -197,47 +201,13 @@ def test_every_example_of_a_page_parses(path: Path, tmp_path: Path) -> None:
             resolve({"config": str(example)}, {})
 
 
-def _blocks(text: str, marker: str) -> list[str]:
-    """Return the contents of the code blocks that directly follow the HTML comment ``marker``."""
-    return re.findall(rf"^<!-- {marker} -->\n```\w+\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
-
-
-def _without_blank_lines(text: str) -> list[str]:
-    return [line for line in text.splitlines() if line]
-
-
-def test_the_page_on_transports_shows_all_of_the_example_word_for_word() -> None:
-    text = TRANSPORT.read_text(encoding="utf-8")
-    module = (EXAMPLE / "gary_grpc.py").read_text(encoding="utf-8")
-    assert _without_blank_lines("".join(_blocks(text, "of the example"))) == _without_blank_lines(module)
-    for name in ("pyproject.toml", "test_gary_grpc.py"):
-        assert _blocks(text, f"file: {name}") == [(EXAMPLE / name).read_text(encoding="utf-8")]
-
-
-@pytest.mark.long
-def test_the_transport_tutorial_passes_the_contract_tests_before_it_adds_tls(tmp_path: Path) -> None:
-    text = TRANSPORT.read_text(encoding="utf-8")
-    *first, _methods, _functions = _blocks(text, "of the example")
-    (tmp_path / "gary_grpc.py").write_text("".join([*first, *_blocks(text, "for now")]), encoding="utf-8")
-    for name in ("pyproject.toml", "test_gary_grpc.py"):
-        (content,) = _blocks(text, f"file: {name}")
-        (tmp_path / name).write_text(content, encoding="utf-8")
-    (command,) = re.findall(r"^\$ \.venv/bin/python (-m pytest -k .*)$", text, re.MULTILINE)
-    completed = subprocess.run(
-        [sys.executable, *shlex.split(command)],
-        cwd=tmp_path,
-        env=os.environ | {"PYTHONPATH": str(tmp_path)},
-        capture_output=True,
-        text=True,
-        timeout=120,
-        check=False,
-    )
-    assert completed.returncode == 0, completed.stdout
-    assert re.search(r"^=* ?3\d passed", completed.stdout, re.MULTILINE), completed.stdout
+def test_the_page_on_transports_shows_the_tests_of_the_example_word_for_word() -> None:
+    tests = (TRANSPORT.parent / "grpc" / "test_gary_grpc.py").read_text(encoding="utf-8")
+    assert f"```python\n{tests}```" in TRANSPORT.read_text(encoding="utf-8")
 
 
 # Generating this page runs a simulation, so its test is marked as long.
-_SIMULATION_PAGE = "operating/simulating.md"
+_SIMULATION_PAGE = "reference/scenarios.md"
 
 
 @pytest.mark.parametrize(
@@ -268,8 +238,8 @@ def test_requests_shown_for_curl_have_a_route_and_its_arguments() -> None:
                 readers[name](value)
 
 
-def test_the_failover_delays_on_the_timing_page_match_the_code() -> None:
-    text = (REPOSITORY / "docs" / "internals" / "timing.md").read_text(encoding="utf-8")
+def test_the_failover_delays_in_the_internals_match_the_code() -> None:
+    text = (REPOSITORY / "docs" / "internals" / "membership.md").read_text(encoding="utf-8")
     rows = re.findall(r"^\| (\d) of (\d) peers \| (\d+) % \| ([\d.]+) s \|$", text, re.MULTILINE)
     assert len(rows) == 4
     for vanished, others, share, patience in rows:

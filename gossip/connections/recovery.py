@@ -4,6 +4,13 @@ TCP doubles its retransmission timeout at every loss, so after a gap in the netw
 as long again. A connection is *stalled* once that timer has expired ``TIMEOUTS_MAX`` times in a row. The transport then
 dials the peer again and again, and keeps the old connection meanwhile. Whichever works first carries the frames, so a
 path that is merely congested costs one dial at most.
+
+It dials twice a second. If a dial succeeds first, it resets the old connection and sends the unacknowledged frames
+again. After ``GIVE_UP_S`` it drops them. From then on, the pings to dead members dial: every 1 to 2 s, or twice as
+often while at least half of the members are dead.
+
+The transport reads the retransmission state from Linux. Elsewhere, it replaces a connection whose send window has been
+full for 5 s (probes) or 30 s (bulk).
 """
 
 from __future__ import annotations

@@ -6,6 +6,9 @@ so the estimate is a median.
 
 The configured timeouts suit paths whose round trip is well below ``probe_timeout_s``. For a slower path, they are all
 multiplied by one factor (``RoundTrips.stretch``).
+
+The factor also grows when full queues raise the median of the last five round trips above 160 ms. A dial continues for
+as long as the peer keeps responding, up to 15 s, and a request's timeout grows by six round trips.
 """
 
 from __future__ import annotations

@@ -6,6 +6,9 @@ therefore take turns, and both measure the round trip. A member that is silent f
 
 A ping does not show that its sender can receive. A sender that gets no ack pings again, so a second ping in a row
 cancels the postponement.
+
+Pings are shared in a cluster of up to five nodes. A node stops sharing while an ack is late, a member is suspected, or
+its own health is poor.
 """
 
 from __future__ import annotations

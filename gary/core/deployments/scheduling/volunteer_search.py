@@ -10,6 +10,10 @@ the nodes that have a fault (see ``faulty_hosts``).
 A placement round ends when all asked nodes have replied. It waits at most 0.4 s plus ten round trips to the most
 distant node, because the request and the reply may each need a new TLS connection. An invitation's timeout grows by the
 same ten round trips.
+
+A search that finds no host is repeated with ``BACKOFF``, and at once if the cluster or the spec changes, or another
+replica needs a host. A lost witness is replaced without ``WITNESS_DELAY_S`` if only one copy of the document is left,
+or if a command waits for copies.
 """
 
 from __future__ import annotations
