@@ -4,6 +4,17 @@ The request is part of the spec (``Spec.restore``), so no node knows the restore
 must wait. Slots are placed as usual. The node that promises a slot restores its parts, records that, starts the slot,
 loads its dump if it has one, and records the slot as done. Until then, any other node that gets the slot restores it
 too.
+
+The node stores each of these fields of its record before it takes the next step:
+
+- ``copy``: Switch to the staged files. After a crash, it continues with the same staging area, which knows its own
+  files and where the previous data has gone.
+- ``kept``: Import the files into an existing replicated group, and make that last. After a crash, it downloads and
+  imports them again, but takes no second snapshot of the state before.
+- ``placed``: Start the slot. After a crash, it starts the slot.
+- ``loading``: Load the dump, flush it to disk, and make it last. After a crash, the load has failed. To repeat it, the
+  node removes the slot's parts from ``placed`` and adds the slot to ``repeated``, in one write.
+- ``loaded``: Let clients in, and record ``done``. After a crash, it does the same.
 """
 
 from __future__ import annotations
