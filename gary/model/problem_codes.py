@@ -51,7 +51,7 @@ class ProblemCode(StrEnum):
     REPLICA_FAILING = "replica_failing"
     """A replica fails, is paused, or was [stopped by hand](../operating/containers.md#stop-a-container-with-docker)."""
     REPLICA_NOT_HEALTHY = "replica_not_healthy"
-    """A container with data fails its health check, and [keeps running](../concepts.md#restarts-and-health-checks)
+    """A container with data fails its health check, and [keeps running](placement.md#restarts-and-health-checks)
     because it has not passed it yet.
     """
     REPLICA_UNPLACED = "replica_unplaced"

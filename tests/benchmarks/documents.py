@@ -1,6 +1,18 @@
 """Measures the cost of a document with the installed Automerge: ``python -m tests.benchmarks.documents [CHANGES]``.
 
 Three authors take turns to write one of 60 registers. Times are CPU time, the minimum of several rounds.
+
+1.0.0rc1 takes half the time of 0.2.0.dev4 for a single change, so the Pythons for which it has wheels keep it. These
+are the results for 1,000 changes, with Python 3.12 on a busy two-core AMD EPYC virtual machine. They vary by up to
+60 %, but the factor of two does not.
+
+                                      1.0.0rc1    0.2.0.dev4
+    apply one change                  0.26 ms     0.51 ms
+    write one change                  0.16 ms     0.30 ms
+    apply all changes in one batch    118 ms      130 ms
+    load                              141 ms      157 ms
+    save                              2.9 ms      1.9 ms
+    memory                            2.6 MB      1.2 MB
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 Members of one deployment may run different versions. If one accepted a change that another rejects, their documents
 would never converge. These tests record seeded runs, whose digests must match those from 1.0.0rc1.
+
+0.2.0.dev4 loads a few damaged snapshots that 1.0.0rc1 refuses, so Gary checks every change of a loaded snapshot itself.
 """
 
 from __future__ import annotations

@@ -75,8 +75,9 @@ def status(
       withdrawn  the node has given up the replica
 
     Jobs show 'scheduled', 'running', 'completed' or 'failed'. A MEMBER is a node that stores the deployment: a 'runner'
-    also runs replicas, and a 'witness' has neither replicas nor copies of data. HELD BY lists the nodes that have an
-    image. The HOLDER of an ADDRESS is the node that clients reach at that floating address.
+    also runs replicas, and a 'witness' runs none. A witness that has replicated data shows as 'keeps copies'. HELD BY
+    lists the nodes that have an image. The HOLDER of an ADDRESS is the node that clients reach at that floating
+    address.
 
     For replicated data, each copy is listed with its age and its traffic. It is late if it is missing or older than
     max_data_loss.

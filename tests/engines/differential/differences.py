@@ -51,9 +51,9 @@ CONTAINERS = (
     ),
     Row(
         "`healthcheck`",
-        "An unhealthy container [is restarted](concepts.md#restarts-and-health-checks), unless it has `restart: "
-        '"no"`. Setting `interval`, `timeout` or `retries` to its default does not replace containers; run `gary '
-        "restart APP --recreate` to apply it.",
+        "An unhealthy container [is restarted](reference/placement.md#restarts-and-health-checks), unless it has "
+        '`restart: "no"`. Setting `interval`, `timeout` or `retries` to its default does not replace containers; run '
+        "`gary restart APP --recreate` to apply it.",
         "An unhealthy replica gets no traffic, so it would stay useless. An upgrade of Gary must restart nothing.",
     ),
     Row(
