@@ -105,6 +105,8 @@ def test_builds_schedules_moves_backups_and_ssh_need_no_other_package(shop):
     target = next(host for host in shop.hosts[1:] if host is not home)
     key = first.run("ssh-keygen -q -N '' -f .ssh/id_ed25519; cat .ssh/*.pub")
     target.run(f"echo {key} >> .ssh/authorized_keys")
+    target.write("backups.txt", home.run(f"tar -C / -cz srv/{name} | base64"))  # A move needs them there.
+    target.run("base64 -d backups.txt | tar -C / -xz")
     first.run(f"ssh-keyscan {target} > .ssh/known_hosts; gary --host ssh://root@{target} move {name}/db --to {target}")
     assert (shop.home(), shop.rows()) == (target, {1})
 
