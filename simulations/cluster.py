@@ -22,6 +22,7 @@ from gary.core.deployments.documents.document_compaction import CHANGES_PER_EPOC
 from gary.core.io.certificate_requests import CaCreated
 from gary.core.io.effects import Effect, Reply
 from gary.core.io.io_requests import IoFailure
+from gary.core.messaging.stream_batches import Unpacker
 from gary.core.nodes.agent_restart_grace import WAIT_S
 from gary.core.nodes.node_profile import decode_profile
 from gary.core.storage.stored_records import put_cluster, put_epoch, put_seed, put_settled
@@ -528,9 +529,10 @@ def _pause(agent: AnyAgent, now: float) -> list[Effect]:
 
 def reply_items(replies: Sequence[Reply]) -> Iterator[Mapping[str, Any]]:
     """Yield the items of a command's replies. Raises ``CommandError`` if a reply contains an error."""
+    unpacker = Unpacker()
     for reply in replies:
         error = None if reply.error is None else error_in(reply.error)
         if error is not None:
             raise error
         if reply.item or not reply.last:
-            yield reply.item
+            yield from unpacker.items_in(reply.item)

@@ -23,16 +23,17 @@ class Replies:
     def __init__(self, command: int, size_bytes_max: int = SIZE_BYTES_MAX) -> None:
         self._command = command
         self._size_bytes_max = size_bytes_max
-        self._replies: deque[Reply] = deque()
+        self._replies: deque[tuple[Reply, int]] = deque()
+        """Each reply with its size."""
         self._size_bytes = 0
         self._lost = 0
         self._changed = asyncio.Event()
 
     def put(self, reply: Reply) -> None:
-        self._replies.append(reply)
-        self._size_bytes += _size_bytes(reply.item)
-        while self._size_bytes > self._size_bytes_max and not self._replies[0].last:
-            self._size_bytes -= _size_bytes(self._replies.popleft().item)
+        self._replies.append((reply, size_bytes := _size_bytes(reply.item)))
+        self._size_bytes += size_bytes
+        while self._size_bytes > self._size_bytes_max and not self._replies[0][0].last:
+            self._size_bytes -= self._replies.popleft()[1]
             self._lost += 1
         self._changed.set()
 
@@ -43,8 +44,8 @@ class Replies:
         if self._lost:
             lost, self._lost = self._lost, 0
             return Reply(self._command, {"lost": lost}, last=False)
-        reply = self._replies.popleft()
-        self._size_bytes -= _size_bytes(reply.item)
+        reply, size_bytes = self._replies.popleft()
+        self._size_bytes -= size_bytes
         self._changed.set()
         return reply
 
@@ -64,7 +65,7 @@ class Replies:
 
 
 def _size_bytes(item: Mapping[str, object]) -> int:
-    """Estimate the size of a stream item. Items are flat, except for the log ``lines`` of a failed container."""
-    lines = item.get("lines")
+    """Estimate the size of a stream item. Items are flat, except for a ``batch`` and a failure's log ``lines``."""
+    lines = item.get("batch") or item.get("lines")
     nested = sum(map(_size_bytes, lines)) if isinstance(lines, list) else 0
     return ITEM_BYTES + nested + sum(len(value) for value in item.values() if isinstance(value, str))

@@ -36,6 +36,7 @@ from aiohttp.web_server import Server
 from gary.api import unix_socket
 from gary.api.connections import Connection, Connections, Limits
 from gary.config import ControlSocket
+from gary.core.messaging.stream_batches import Unpacker
 from gary.model.errors import CommandError, ErrorCode, SocketUnusable
 from gary.protocol.arguments import read_fields
 from gary.protocol.operations import OPERATIONS, Operation, Trait
@@ -294,9 +295,9 @@ class Api:
                 is_chunked=request.version >= HttpVersion11
             )
             try:
-                item = await first
+                item, unpacker = await first, Unpacker()
                 while item is not None:
-                    await response.write(json.dumps(item).encode() + b"\n")
+                    await response.write("".join(f"{json.dumps(each)}\n" for each in unpacker.items_in(item)).encode())
                     item = await anext(items, None)
             except CommandError as failed:
                 await response.write(json.dumps(failed.to_json()).encode() + b"\n")

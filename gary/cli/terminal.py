@@ -1,7 +1,7 @@
 """All output of the CLI and the simulator: results on stdout, messages on stderr, JSON and confirmation prompts.
 
 Any text may come from a file, an engine, an argument or another node, so every function here escapes what it prints.
-One string is one line: a newline in it is escaped too. Only ``print_container_output`` passes text through.
+One string is one line: a newline in it is escaped too. Only ``container_printer`` passes text through.
 
 Colours, live displays and line wrapping are used only in a terminal.
 """
@@ -119,10 +119,11 @@ def _printable_json(line: str) -> str:
     return "".join(char if char.isprintable() else json.dumps(char)[1:-1] for char in line)
 
 
-def print_container_output(prefix: str, colour: int, line: str) -> None:
-    """Print a line that a container wrote, unchanged. In a terminal, ``prefix`` has the ANSI ``colour``."""
+def container_printer(prefix: str, colour: int) -> Callable[[str], None]:
+    """Return a function that prints a container's line unchanged. In a terminal, ``prefix`` has the ANSI ``colour``."""
     is_coloured = sys.stdout.isatty() and not os.environ.get("NO_COLOR")
-    _write(sys.stdout, [(f"\x1b[{colour}m{printable(prefix)}\x1b[0m" if is_coloured else printable(prefix)) + line])
+    start = f"\x1b[{colour}m{printable(prefix)}\x1b[0m" if is_coloured else printable(prefix)
+    return lambda line: _write(sys.stdout, [start + line])
 
 
 def _write(stream: TextIO, lines: Iterable[str], end: str = "\n") -> None:

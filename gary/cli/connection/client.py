@@ -102,7 +102,7 @@ class Client:
         An operation on a deployment is routed to a node that stores the deployment.
         """
         _check_utf8(arguments)
-        return (self._noted(operation, arguments, item) for item in self._operator.command(operation, arguments))
+        return self._all_noted(operation, arguments, self._operator.command(operation, arguments))
 
     def deploy(self, arguments: Mapping[str, Any], artifacts: LocalArtifacts) -> DeployReply:
         """Resolve images, upload images and files if necessary, deploy the application, and return the response."""
@@ -117,8 +117,7 @@ class Client:
     def use_backups(self, operation: Operation[R, T], app: str, arguments: Mapping[str, Any]) -> Iterator[R | T | Gap]:
         """Run an operation that reads a repository, and yield the items of its response. ``app`` need not exist."""
         _check_utf8([app, arguments])
-        items = self._operator.use_backups(operation, app, arguments)
-        return (self._noted(operation, arguments, item) for item in items)
+        return self._all_noted(operation, arguments, self._operator.use_backups(operation, app, arguments))
 
     def credential(self, app: str, *, with_shared: bool = False) -> str:
         """Return the credential that another operator passes to ``gary grant`` to give this user access to ``app``."""
@@ -153,13 +152,22 @@ class Client:
         body = {field.name: arguments[field.name] for field in fields if arguments.get(field.name) is not None}
         timeout_s = self._response_timeout_s or (None if streams else ANSWER_TIMEOUT_S)
         with self._request(operation.method, url, json.dumps(body).encode() if fields else b"", timeout_s) as response:
-            for line in response.lines() if streams else [response.read()]:
-                yield self._noted(operation, arguments, _checked(decoded(line)))
+            lines = response.lines() if streams else [response.read()]
+            yield from self._all_noted(operation, arguments, map(_checked, map(decoded, lines)))
 
     def _noted(self, operation: Operation, arguments: Mapping[str, Any], item: T) -> T:
-        kept = ITEMS_KEPT if Trait.STREAMS in operation.traits else 1
-        self._received.setdefault((operation, arguments.get("app")), deque(maxlen=kept)).append(item)
+        self._kept(operation, arguments).append(item)
         return item
+
+    def _all_noted(self, operation: Operation, arguments: Mapping[str, Any], items: Iterable[T]) -> Iterator[T]:
+        kept = self._kept(operation, arguments)
+        for item in items:
+            kept.append(item)
+            yield item
+
+    def _kept(self, operation: Operation, arguments: Mapping[str, Any]) -> deque[object]:
+        count = ITEMS_KEPT if Trait.STREAMS in operation.traits else 1
+        return self._received.setdefault((operation, arguments.get("app")), deque(maxlen=count))
 
     @contextlib.contextmanager
     def _request(self, method: str, url: str, content: bytes, timeout_s: float | None) -> Iterator[HttpResponse]:
@@ -290,7 +298,7 @@ def _permission_denied(path: Path) -> AgentUnreachable:
 def decoded(text: bytes) -> Any:
     """Return the JSON object in ``text``. Its type is that of the operation's reply."""
     try:
-        value = json.loads(text)
+        value = json.loads(text.decode())
     except ValueError as error:
         raise CommandError(ErrorCode.INTERNAL, "the agent's response is not valid JSON") from error
     if not isinstance(value, dict):
@@ -299,7 +307,6 @@ def decoded(text: bytes) -> Any:
 
 
 def _checked(answer: Mapping[str, Any]) -> Mapping[str, Any]:
-    error = error_in(answer)
-    if error is not None:
+    if "error" in answer and (error := error_in(answer)) is not None:
         raise error
     return answer

@@ -2,26 +2,31 @@
 
 from __future__ import annotations
 
-from gary.cli.terminal import displayed
+from collections.abc import Callable
+from itertools import cycle
+
+from gary.cli.terminal import container_printer, displayed
 
 _COLOURS = (36, 33, 32, 35, 34, 96, 93, 92, 95, 94)
 """ANSI colour codes that are readable on dark and light backgrounds. Red is reserved for errors."""
 
 
 class Prefixes:
-    """Builds the ``web/1 | `` prefixes of log lines.
+    """Prints log lines with prefixes such as ``web/1 | ``.
 
     The prefix column widens when a longer name appears. Replicas get their colours in order of appearance.
     """
 
     def __init__(self) -> None:
-        self._known: dict[str, tuple[str, int]] = {}
-        self._width = 0
+        self._labels: dict[str, str] = {}
+        self._printers: dict[str, Callable[[str], None]] = {}
 
-    def of(self, slot: str) -> tuple[str, int]:
-        """Return the prefix of a replica's lines, and its ANSI colour code."""
-        if slot not in self._known:
-            self._known[slot] = displayed(slot), _COLOURS[len(self._known) % len(_COLOURS)]
-        label, colour = self._known[slot]
-        self._width = max(self._width, len(label))
-        return f"{label:<{self._width}} | ", colour
+    def print(self, slot: str, line: str) -> None:
+        if slot not in self._labels:
+            self._labels[slot] = displayed(slot)
+            width = max(map(len, self._labels.values()))
+            self._printers = {
+                each: container_printer(f"{label:<{width}} | ", colour)
+                for (each, label), colour in zip(self._labels.items(), cycle(_COLOURS))
+            }
+        self._printers[slot](line)

@@ -13,7 +13,7 @@ from gary.cli.connection.client import Client
 from gary.cli.exit_codes import BadInput
 from gary.cli.options import AsJson, Follow, client, split_source
 from gary.cli.subcommands import subcommand
-from gary.cli.terminal import print_container_output, print_json, print_stderr
+from gary.cli.terminal import print_json, print_stderr
 from gary.cli.times import parse_time_s
 from gary.core.commands.node_names import listed
 from gary.model.errors import CommandError, ErrorCode
@@ -126,8 +126,7 @@ class _Printer:
         if self.as_json:
             print_json(item)
             return
-        prefix, colour = self._prefixes.of(slot)
-        print_container_output(prefix, colour, f"{item['timestamp']} {text}" if "timestamp" in item else text)
+        self._prefixes.print(slot, f"{item['timestamp']} {text}" if "timestamp" in item else text)
 
 
 def _print_current(items: Iterator["LogsItem"], printer: _Printer) -> list[str]:

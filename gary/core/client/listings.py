@@ -29,9 +29,12 @@ class Listings:
     def __init__(self, signer: Signer, map_summaries: MapSummaries) -> None:
         self._signer = signer
         self._map_summaries = map_summaries
+        self.places: dict[str, Location] = {}
+        """Where each deployment of the last listing is, by name. Those of the local agent have no ``holders``."""
 
     def deployments(self, answer: PsReply) -> PsReply:
         """Complete the local agent's response to ``ps`` with summaries of the deployments on other nodes."""
+        self.places = {each["name"]: {"deployment": each["id"], "holders": []} for each in answer["deployments"]}
         found, unanswered, withheld = self._summaries(answer.get("elsewhere", ()))
         listing: PsReply = {
             "deployments": _by_name([*answer["deployments"], *found]),
@@ -63,6 +66,7 @@ class Listings:
         for place, summary in zip(places, self._map_summaries(self._summary, places), strict=True):
             if not isinstance(summary, CommandError):
                 found.append(summary)
+                self.places[summary["name"]] = place
             elif summary.code is ErrorCode.REFUSED:
                 withheld.append(place["deployment"])
             elif summary.code is not ErrorCode.NOT_FOUND:

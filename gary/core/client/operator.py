@@ -67,6 +67,12 @@ class Operator:
             yield from map(self._listings.drain, self._router.to_cluster(ops.DRAIN, arguments))
         elif not name:
             yield from self._router.to_cluster(operation, arguments)
+        elif operation is ops.PLACEMENT and (place := self._listings.places.pop(name, None)):
+            # These follow a listing, for all its applications. Hashing each name would take ten times as long.
+            if place["holders"]:
+                yield from self._signer.send_to_any(place, operation, place["deployment"], name, {})
+            else:
+                yield from self._agent.stream(operation, arguments)
         elif operation is ops.DEPLOY:
             from gary.core.client.deploy_steps import deploy_unresolved
 

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
-from gary.runtime.base import Capacity
 from gary.spec import Service
 from gary.spec.floating_addresses import is_in_subnets
 from gary.spec.platforms import platform
+
+if TYPE_CHECKING:
+    from gary.runtime.base import Capacity
 
 GPU_RUNTIMES = ("nvidia", "amd")
 LABELS_MAX = 32

@@ -12,8 +12,7 @@ from enum import Enum
 from typing import NamedTuple
 
 from gary.core.deployments.scheduling.grades import Fitness, Grade
-from gary.core.replication.failover.protocol import VOTERS_MAX, Record
-from gary.core.replication.home.choices import VOTERS_MIN
+from gary.core.replication.failover.protocol import VOTERS_MAX, VOTERS_MIN, Record
 from gary.model.identity import NodeId
 from gary.spec import Partition
 

@@ -7,6 +7,8 @@ from collections.abc import AsyncGenerator, Callable, Mapping
 from contextlib import aclosing
 from datetime import datetime
 from functools import lru_cache
+from itertools import groupby
+from operator import attrgetter
 from typing import Any, Final
 
 from gary.docker_client.frames import HEADER_BYTES, STDOUT, Frames
@@ -47,7 +49,9 @@ class LogFrames:
         chunks: list[LogChunk] = []
         for stream, piece in self._frames.feed(memoryview(data)):
             chunks += self._chunks("stdout" if stream == STDOUT else "stderr", bytes(piece))
-        return chunks
+        # The engine sends a frame for each line, and each chunk costs the agent a turn of its loop.
+        runs = groupby(chunks, attrgetter("stream", "at_ns"))
+        return [LogChunk(stream, b"".join(each.data for each in run), at_ns) for (stream, at_ns), run in runs]
 
     def _chunks(self, stream: str, data: bytes) -> list[LogChunk]:
         return [LogChunk(stream, data)]

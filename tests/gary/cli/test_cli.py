@@ -515,11 +515,14 @@ def test_logs_of_several_slots_are_merged_and_prefixed_with_the_slot_name(
     assert [json.loads(line) for line in gary(agent, "logs", "shop", "--json").stdout.splitlines()] == lines
 
 
-def test_each_slot_keeps_its_own_log_prefix_colour() -> None:
+def test_each_slot_keeps_its_own_log_prefix_colour(capsys, monkeypatch) -> None:
+    monkeypatch.setattr("sys.stdout.isatty", lambda: True)
+    monkeypatch.delenv("NO_COLOR", raising=False)
     prefixes = Prefixes()
-    assert prefixes.of("web/1") == ("web/1 | ", 36)
-    assert prefixes.of("web/2") == ("web/2 | ", 33)
-    assert prefixes.of("web/1") == ("web/1 | ", 36)
+    for slot in ("web/1", "web/10", "web/1"):
+        prefixes.print(slot, "a")
+    shown = capsys.readouterr().out.replace("\x1b[0m", "").splitlines()
+    assert shown == ["\x1b[36mweb/1 | a", "\x1b[33mweb/10 | a", "\x1b[36mweb/1  | a"]
 
 
 @pytest.mark.parametrize(

@@ -75,7 +75,7 @@ class _LogSession:
     ) -> None:
         self.here, self.responder, self.selection = here, command.responder, selection
         self._deployment, self._follow = deployment, command["follow"]
-        self._packer: Packer | None = None
+        self._packer = Packer()
         self._tail = selection.tail
         """How many existing lines to read from a new source, or None for all."""
         self._sources: dict[int | NodeId, Future[None]] = {}
@@ -86,7 +86,6 @@ class _LogSession:
         self._missed: set[NodeId] = set()
         """The members that were reported as not responding, and have sent no line since."""
         if isinstance(self.responder, RemoteResponder):
-            self._packer = Packer()
             self.responder.item(self._packer.take())  # This keeps the request from timing out if the engine is slow.
 
     async def run(self, *, is_everywhere: bool) -> LogsReply:
@@ -109,16 +108,13 @@ class _LogSession:
             for source in self._sources.values():
                 source.cancel()
             self._flush()
-        return {} if self._packer is None else self._packer.take()
+        return self._packer.take()
 
     def _forget_ended(self) -> None:
         for key in [key for key, source in self._sources.items() if source.is_done]:
             self._sources.pop(key).result()
 
     def put(self, item: LogLine | MissingLogs | Gap) -> None:
-        if self._packer is None:
-            self.responder.item(item)
-            return
         self._packer.add(item)
         if self._packer.is_full:
             self._flush()
@@ -127,11 +123,11 @@ class _LogSession:
 
     async def _flush_later(self, batch: object) -> None:
         await self.here.tasks.sleep(BATCH_WAIT_S)
-        if self._packer is not None and self._packer.items is batch:
+        if self._packer.items is batch:
             self._flush()
 
     def _flush(self) -> None:
-        if self._packer is not None and self._packer.items:
+        if self._packer.items:
             self.responder.item(self._packer.take())
 
     def _read_local(self) -> None:

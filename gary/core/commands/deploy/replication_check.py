@@ -16,7 +16,7 @@ from gary.core.deployments.volumes.data_mounts import OmittedMount, data_mounts,
 from gary.core.deployments.volumes.home_nodes import slots_on_same_host
 from gary.core.host.resources import AvailableResources
 from gary.core.nodes.node_profile import Profile
-from gary.core.replication.home.choices import VOTERS_MIN
+from gary.core.replication.failover.protocol import VOTERS_MIN
 from gary.core.replication.prediction import Obstacle, planned_obstacle
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import Generation, service_of

@@ -28,6 +28,8 @@ WAIT_S: Final = 17.0
 """How long after its last grant, and after the start of its agent, a voter refuses to vote."""
 BOOT_WAIT_S: Final = 120.0
 """The same after a boot, until the first grant. Hosts that boot together then cause no failover."""
+VOTERS_MIN: Final = 3
+"""Fewer voters cannot replace a home that is lost."""
 VOTERS_MAX: Final = 5
 VOTERS_PER_ZONE_MAX: Final = VOTERS_MAX // 2
 """With more voters in one zone, the others could not elect a home or renew its lease."""

@@ -5,13 +5,11 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from gary.core.deployments.scheduling.zones import NO_ZONES, Zones
-from gary.core.replication.failover.protocol import VOTERS_MAX, VOTERS_PER_ZONE_MAX
+from gary.core.replication.failover.protocol import VOTERS_MAX, VOTERS_MIN, VOTERS_PER_ZONE_MAX
 from gary.model.identity import NodeId
 
 HOLDERS_MAX = 12
 """This includes lost holders, which stay listed until their replacements have a copy."""
-VOTERS_MIN = 3
-"""Fewer voters cannot replace a home that is lost."""
 
 
 def choose_holders(

@@ -32,6 +32,7 @@ from gary.core.deployments.volumes.data_moves import services_of
 from gary.core.replication.failover.protocol import (
     RENEW_S,
     VOTERS_MAX,
+    VOTERS_MIN,
     VOTERS_PER_ZONE_MAX,
     Record,
     change_voters,
@@ -39,7 +40,7 @@ from gary.core.replication.failover.protocol import (
     revise,
 )
 from gary.core.replication.failover.records import Kind
-from gary.core.replication.home.choices import VOTERS_MIN, choose_holders, choose_voters
+from gary.core.replication.home.choices import choose_holders, choose_voters
 from gary.core.replication.home.declined_nodes import DeclinedNodes
 from gary.core.replication.participant import Participant
 from gary.model.identity import NodeId, rendezvous

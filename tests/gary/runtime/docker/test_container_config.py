@@ -209,6 +209,12 @@ def test_log_frames_are_parsed_however_the_stream_is_split(written: list[tuple[i
         assert b"".join(c.data for c in chunks if c.stream == name) == b"".join(d for k, d in written if k == kind)
 
 
+def test_lines_that_arrive_together_are_one_chunk_for_each_run_of_a_stream() -> None:
+    stream = b"".join(bytes([kind, 0, 0, 0, 0, 0, 0, 2]) + b"a\n" for kind in (1, 1, 2, 1))
+    expected = [LogChunk("stdout", b"a\na\n"), LogChunk("stderr", b"a\n"), LogChunk("stdout", b"a\n")]
+    assert LogFrames().feed(stream) == expected
+
+
 @given(st.binary(max_size=200))
 def test_any_bytes_parse_as_log_chunks(data: bytes) -> None:
     chunks = LogFrames().feed(data)
