@@ -15,17 +15,19 @@ IGNORE_CERTIFICATES: Final = "gary.ignore-certificates"
 """The service label that lists the domains whose certificates are not checked."""
 _OWN: Final = "gary_"
 """Begins the name of each router that ``x-gary.domain`` adds."""
-_DOMAIN: Final = re.compile(r"(?=.{1,253}$)([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)+[a-z][a-z0-9-]{0,61}[a-z0-9]")
+_UNAVAILABLE_PRIORITY, _WILDCARD_PRIORITY = -1, -2
+"""Traefik tries the highest priority first, and the default is positive. So a wildcard gets only unused names."""
+_DOMAIN: Final = re.compile(r"(?=.{1,253}$)(\*\.)?([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)+[a-z][a-z0-9-]{0,61}[a-z0-9]")
 _RULE: Final = re.compile(r"traefik\.(?:http|tcp)\.routers\.([^.]+)\.rule", re.IGNORECASE)
 _TARGET: Final = re.compile(r"traefik\.http\..+\.(?:server\.port|server\.url|service)", re.IGNORECASE)
 _HOST: Final = re.compile(r"""Host(?:SNI)?\(\s*[`"]([^`"]+)""", re.IGNORECASE)
 
 
 def checked_domain(written: str) -> str:
-    """Return the canonical form of a name that a public CA can certify over HTTP. Raises ``ValueError``."""
+    """Return the canonical form of a name or a wildcard that a public CA can certify. Raises ``ValueError``."""
     name, invalid = written.lower().removesuffix("."), f"invalid domain {written[:64]!r}"
-    if "*" in name:
-        raise ValueError(f"{invalid}: a wildcard needs a DNS challenge, so list each name")
+    if "*" in name and not _DOMAIN.fullmatch(name):
+        raise ValueError(f"{invalid}: expected a wildcard such as *.example.com, with * as its whole first part")
     if not written.isascii():
         raise ValueError(f"{invalid}: expected its ASCII form, in which such a part begins with xn--")
     if not _DOMAIN.fullmatch(name):
@@ -33,13 +35,39 @@ def checked_domain(written: str) -> str:
     return name
 
 
+def is_wildcard(domain: str) -> bool:
+    return domain.startswith("*")
+
+
 def domain_labels(domains: Sequence[str], port: int | None) -> dict[str, str]:
     """Each domain has its own router and certificate, so that one with a wrong DNS record affects no other."""
-    names = {domain: _OWN + domain.replace(".", "_") for domain in domains}
-    labels = {f"traefik.http.routers.{name}.rule": f"Host(`{domain}`)" for domain, name in names.items()}
+    labels = {"traefik.enable": "true"}
+    for domain in domains:
+        labels |= _router(_OWN, domain, _WILDCARD_PRIORITY if is_wildcard(domain) else 0)
     if port is not None:
-        labels[f"traefik.http.services.{names[domains[0]]}.loadbalancer.server.port"] = str(port)
-    return {"traefik.enable": "true", **labels}
+        labels[f"traefik.http.services.{_OWN}{_key(domains[0])}.loadbalancer.server.port"] = str(port)
+    return labels
+
+
+def unavailable_labels(domains: Iterable[str]) -> dict[str, str]:
+    """Return the labels with which an exited container makes Traefik answer 503 for ``domains``.
+
+    Its routers have names of their own, because Traefik drops a router that is defined twice.
+    """
+    labels = {"traefik.enable": "true", "traefik.docker.allownonrunning": "true"}
+    for domain in domains:
+        priority = _WILDCARD_PRIORITY - 1 if is_wildcard(domain) else _UNAVAILABLE_PRIORITY
+        labels |= _router("gary-unavailable_", domain, priority)
+    return labels
+
+
+def _router(prefix: str, domain: str, priority: int) -> dict[str, str]:
+    router = f"traefik.http.routers.{prefix}{_key(domain)}"
+    return {f"{router}.rule": f"Host(`{domain}`)", **({f"{router}.priority": str(priority)} if priority else {})}
+
+
+def _key(domain: str) -> str:
+    return domain.removeprefix("*").replace(".", "_")
 
 
 def names_its_port(service: Service) -> bool:
@@ -62,16 +90,18 @@ def https_domains(spec: Spec) -> Iterator[tuple[str, str]]:
     """Yield each domain for which the proxy in ``PROXY_NETWORK`` should have a certificate, with its service."""
     networks = {each.name for each in spec.networks if each.external_name == PROXY_NETWORK}
     for service in (each for each in spec.services if networks.intersection(each.networks or (DEFAULT_NETWORK,))):
-        names = _https_names(service.labels) | _https_names(service.service_labels)
+        names = https_names(service.labels) | https_names(service.service_labels)
         names -= _listed(dict(service.service_labels).get(IGNORE_CERTIFICATES, ""))
-        yield from ((name, service.name) for name in sorted(names) if _DOMAIN.fullmatch(name))
+        yield from ((name, service.name) for name in sorted(names))
 
 
-def _https_names(written: Iterable[tuple[str, str]]) -> set[str]:
+def https_names(written: Iterable[tuple[str, str]]) -> set[str]:
+    """Return the domains for which the labels ``written`` make the proxy end TLS."""
     labels = {key.lower(): value.lower() for key, value in written}
     if labels.get("traefik.enable") != "true":
         return set()
-    return domains_in(label for label in labels.items() if _ends_tls(label[0].removesuffix(".rule"), labels))
+    names = domains_in(label for label in labels.items() if _ends_tls(label[0].removesuffix(".rule"), labels))
+    return set(filter(_DOMAIN.fullmatch, names))
 
 
 def _ends_tls(router: str, labels: Mapping[str, str]) -> bool:

@@ -136,7 +136,8 @@ def check_domains(spec: Mapping[str, Any], present: Networks) -> None:
         for name in (name for service in from_json(spec).services for name in declared_domains(service)):
             if name in taken and spec["name"] not in taken[name]:
                 message = f"cannot use the domain {name}: the application {taken[name][0]} has it"
-                raise CommandError(ErrorCode.NAME_TAKEN, message, "deploy that application without it first")
+                hint = "first deploy that application without the domain, or remove the application"
+                raise CommandError(ErrorCode.NAME_TAKEN, message, hint)
 
 
 def with_network_remarks(answer: DeployReply, spec: Mapping[str, Any], present: Networks) -> DeployReply:

@@ -28,7 +28,7 @@ class ListedNetwork(NamedTuple):
 
 
 class ListedContainer(NamedTuple):
-    """A healthy container. ``replica``: its slot's index. ``addresses``: by network name."""
+    """A container. ``replica``: its slot's index. ``addresses``: by network name."""
 
     application: str
     service: str
@@ -49,9 +49,13 @@ class ListedService(NamedTuple):
 
 
 class Listing(NamedTuple):
-    """All that one socket shows. ``own``: the IDs and names that the engine has for the proxy's local containers."""
+    """All that one socket shows. ``own``: the IDs and names that the engine has for the proxy's local containers.
+
+    ``containers`` are healthy. As in Docker, a client gets the ``exited`` ones only if it asks for all.
+    """
 
     networks: tuple[ListedNetwork, ...]
     containers: tuple[ListedContainer, ...]
     services: tuple[ListedService, ...]
     own: tuple[str, ...]
+    exited: tuple[ListedContainer, ...] = ()

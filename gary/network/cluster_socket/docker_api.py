@@ -41,21 +41,24 @@ class DockerApi:
         self._aliases = {net.name: net.alias for net in listing.networks if net.alias not in self._subnets}
         self._subnets |= {alias: self._subnets[name] for name, alias in self._aliases.items()}
         self.inspected: dict[str, Json] = {}
-        for container in listing.containers:
+        for container in (*listing.containers, *listing.exited):
             details = self._details(container)
+            if container in listing.exited:
+                details["State"] = {"Status": "exited", "Running": False}
             self.inspected[details["Id"]] = self.inspected[_name(container)] = details
         # caddy-docker-proxy inspects its own container to learn its networks. With aliases, it would use each twice.
         networks = {network.name: {"NetworkID": _id(network.name)} for network in listing.networks}
         self.inspected |= {own: _inspection(own, own, {}, networks, ()) for own in listing.own}
 
-    def get(self, path: list[str], filters: Fields) -> object:
+    def get(self, path: list[str], filters: Fields, *, lists_all: bool = False) -> object:
         """Return the JSON answer for the segments of ``path``. Raises ``Refusal``."""
         match path:
             case ["info"]:
                 swarm = {"LocalNodeState": "active", "ControlAvailable": True}
                 return {"Name": "gary", "ServerVersion": VERSION["Version"], "OSType": "linux", "Swarm": swarm}
             case ["containers", "json"]:
-                return _selected(map(self._summary, self._listing.containers), filters, _container_fields)
+                listed = (*self._listing.containers, *(self._listing.exited if lists_all else ()))
+                return _selected(map(self._summary, listed), filters, _container_fields)
             case ["containers", name, "json"] if name in self.inspected:
                 return self.inspected[name]
             case ["containers", _, "json"]:
@@ -103,8 +106,8 @@ class DockerApi:
         return {
             "Id": details["Id"],
             "Names": [details["Name"]],
-            "State": "running",
-            "Status": "Up",
+            "State": details["State"]["Status"],
+            "Status": "Up" if details["State"]["Running"] else "Exited (0)",
             "Labels": details["Config"]["Labels"],
             "Ports": [{"PrivatePort": int(number), "Type": protocol} for number, _, protocol in ports],
             "HostConfig": details["HostConfig"],
@@ -202,7 +205,8 @@ def events(before: Listing | None, after: Listing) -> list[Json]:
     before = before or Listing((), (), (), ())
     found: list[Json] = []
     started = sorted(set(after.containers) - set(before.containers))
-    if changed := started or sorted(set(before.containers) - set(after.containers)):
+    ended = set(before.containers) - set(after.containers) or set(before.exited) ^ set(after.exited)
+    if changed := started or sorted(ended):
         found.append(_event("container", "start" if started else "die", _container_id(changed[0]), _name(changed[0])))
     elif own := sorted(set(after.own) - set(before.own)):
         found.append(_event("container", "start", own[0], own[0]))
@@ -254,7 +258,7 @@ def _label_values(labels: Mapping[str, str]) -> list[str]:
 
 def _container_fields(item: Json) -> Fields:
     networks = item["NetworkSettings"]["Networks"]
-    return {"id": [item["Id"]], "label": _label_values(item["Labels"]), "network": networks, "status": ["running"]}
+    return {"id": [item["Id"]], "label": _label_values(item["Labels"]), "network": networks, "status": [item["State"]]}
 
 
 def _service_fields(item: Json) -> Fields:

@@ -120,17 +120,19 @@ class _Handler:
         path, _, query = target.partition("?")
         segments = [unquote(part) for part in re.sub(r"^/+v[0-9.]+/", "/", path).split("/") if part]
         try:
-            filters = parse_filters(parse_qs(query).get("filters", [""])[0])
+            parameters = {name: values[0] for name, values in parse_qs(query).items()}
+            filters = parse_filters(parameters.get("filters", ""))
             if segments == ["_ping"]:
                 self._send(200, b"OK", "text/plain")
             elif segments == ["events"]:
                 self._send_events(filters)
             else:
-                self._send(200, json.dumps(self._answer(segments, filters)).encode())
+                lists_all = parameters.get("all", "").lower() in ("1", "true")
+                self._send(200, json.dumps(self._answer(segments, filters, lists_all=lists_all)).encode())
         except Refusal as refusal:
             self._refuse(refusal.status, str(refusal))
 
-    def _answer(self, path: list[str], filters: Fields) -> object:
+    def _answer(self, path: list[str], filters: Fields, *, lists_all: bool) -> object:
         server = self._server
         if path == ["version"]:
             return VERSION
@@ -143,7 +145,7 @@ class _Handler:
                 until, details = removed[name]
                 if time.monotonic() < until:
                     return details
-        return api.get(path, filters)
+        return api.get(path, filters, lists_all=lists_all)
 
     def _send_events(self, filters: Fields) -> None:
         server = self._server

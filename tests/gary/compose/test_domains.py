@@ -63,7 +63,7 @@ def test_the_port_is_the_given_or_the_only_one(gary, web, port):
         ({"domain": "https://shop.example.com"}, {}, "without https://"),
         ({"domain": "a.com`) || Host(`b.com"}, {}, "invalid domain"),
         ({"domain": "192.0.2.1"}, {}, "invalid domain"),
-        ({"domain": "*.example.com"}, {}, "wildcard"),
+        *(({"domain": each}, {}, "wildcard") for each in ("*", "*.com", "a.*.com", "pr-*.a.com", "*.*.a.com")),
         ({"domain": "bücher.example"}, {}, "xn--"),
         ({"domain": []}, {}, "must not be empty"),
         ({"port": 80}, {}, "only with a domain"),
@@ -77,7 +77,7 @@ def test_a_domain_that_cannot_work_is_refused(gary, more, reason):
         parse(gary, **more)
 
 
-@given(st.text() | st.from_regex(r"[a-zA-Z0-9.`-]{1,20}\.[a-z]{2,4}\n?", fullmatch=True))
+@given(st.text() | st.from_regex(r"[a-zA-Z0-9.`*-]{1,20}\.[a-z]{2,4}\n?", fullmatch=True))
 def test_an_accepted_domain_is_the_only_name_in_its_rule(written):
     with contextlib.suppress(ValueError):
         name = checked_domain(written)
@@ -110,9 +110,9 @@ def test_a_plan_says_what_clients_will_notice_unless_nothing_changes(keys, notes
     assert list(client_notes(spec, spec)) == []
 
 
-def test_an_address_must_be_an_ip_address():
+def test_an_address_must_be_an_ip_address_or_a_name():
     result = CliRunner().invoke(app, ["https", "--print", "--address", "a\nb: c"], catch_exceptions=False)
-    assert (result.exit_code, result.stdout, "invalid --address" in result.stderr) == (2, "", True)
+    assert (result.exit_code, result.stdout, "invalid address" in result.stderr) == (2, "", True)
 
 
 @pytest.mark.parametrize(("gary", "warnings"), [({"domain": "shop.example.com"}, 0), ({}, 1)])

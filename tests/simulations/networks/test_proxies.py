@@ -12,7 +12,7 @@ from gary.core.io.io_requests import RequestIo, ServeSockets
 from gary.model.errors import CommandError
 from gary.protocol import operations as ops
 from gary.spec import Constraint, Mode, Network, Order, Port, Service, Spec, Update, to_json
-from gary.spec.domains import domain_labels
+from gary.spec.domains import domain_labels, domains_in
 from simulations.checkers.base import Checker
 from tests.simulations.support import cluster_of, deployed, settled, soak
 
@@ -212,6 +212,32 @@ def test_prometheus_gets_each_replica_at_its_published_port_or_else_its_shared_a
     assert targets()[0::2] == [f"{address}:80" for address in shared]
     assert targets()[1::2] == [f"{row['address']}:19090" for row in answer["endpoints"]]
     assert (targets([9090], "default"), answer["unreported"]) == ([f"{address}:9090" for address in own], [])
+
+
+def test_a_site_without_a_healthy_replica_keeps_its_domains_until_it_is_removed():
+    names = {"shop.example.com", "*.example.com"}
+    proxy, labels = Proxy(), tuple(sorted(domain_labels(sorted(names), None).items()))
+    proxy.deploy(edge(), site(labels=labels, replicas=1, constraints=on("n2")))
+    cluster = proxy.cluster
+
+    def unavailable_after(operation=""):
+        if operation:
+            cluster.answer(cluster.hosts[0], operation, {"app": "shop"})
+        cluster.run(40.0)
+        assert bool(proxy.listing.exited) != bool(proxy.webs()) or operation == "remove"
+        return domains_in(label for each in proxy.listing.exited for label in each.labels)
+
+    first = len(proxy.listings)
+    assert (unavailable_after(), unavailable_after("stop")) == (set(), names)
+    with pytest.raises(CommandError, match="the application shop has it"):
+        deployed(cluster, cluster.hosts[1], site("blog", labels=labels))
+    assert unavailable_after("start") == set()
+    cluster.kill(cluster.hosts[2])
+    assert unavailable_after() == names
+    cluster.start(cluster.hosts[2])
+    assert (unavailable_after(), unavailable_after("stop")) == (set(), names)
+    assert all(each.exited or proxy.webs(each) for _, each in proxy.listings[first:]), "no moment without a router"
+    assert unavailable_after("remove") == set()
 
 
 def test_a_domain_is_refused_while_another_application_has_it():

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from gary.core.commands.node_names import listed
 from gary.core.deployments.updates.choose_settings import reason_to_stop_first
 from gary.spec import Mode, Order, Service, Spec
-from gary.spec.domains import declared_domains
+from gary.spec.domains import declared_domains, is_wildcard
 
 
 def client_notes(old: Spec | None, new: Spec) -> Iterator[str]:
@@ -23,6 +23,8 @@ def client_notes(old: Spec | None, new: Spec) -> Iterator[str]:
             each for each in declared_domains(service) if not before or each not in declared_domains(before)
         ]:
             yield f"{service.name}: clients get a TLS error at {listed(domains)} until the certificate has been issued"
+        if wildcards := list(filter(is_wildcard, domains)):
+            yield f"{service.name}: the proxy gets a certificate for {listed(wildcards)} only with 'gary https --dns'"
         is_new = old is None or before is None or not _is_down_in_updates(old, before)
         if is_new and _is_down_in_updates(new, service):
             yield (

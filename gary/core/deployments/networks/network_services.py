@@ -24,6 +24,7 @@ from gary.core.deployments.scheduling.view_cache import cached_per_view
 from gary.model.identity import DeploymentId, NodeId, Slot, service_of, slot_order
 from gary.model.reasons import NO_LEASE, ReasonCode
 from gary.spec import DEFAULT_NETWORK, Alias, EndpointMode, Mode, Network, Service
+from gary.spec.domains import PROXY_NETWORK, https_domains
 
 Addresses = Mapping[tuple[NodeId, Slot], str]
 """The IP address of each container in one network, by node and address key (see ``address_keys``)."""
@@ -262,3 +263,19 @@ def guests(
                         routing_of(running, wanted, () if promise is None else promise.exposed, others),
                     ),
                 )
+    if state.stopped_services:
+        yield from _stopped_sites(id, state, node, slots)
+
+
+def _stopped_sites(
+    id: DeploymentId, state: State, node: NodeId, present: Collection[Slot]
+) -> Iterator[tuple[Network, SharedEndpoint]]:
+    """The kept container of a stopped site stays in the proxy's network, so that its domains remain its own."""
+    network = next((each for each in state.network.shared if each.external_name == PROXY_NETWORK), None)
+    if network is None or state.spec is None:
+        return
+    sites = {name for _, name in https_domains(state.spec)} & state.stopped_services
+    for own in (each for each in state.promises if each.node == node and each.old_run and each.slot not in present):
+        if own.state is PromiseState.WITHDRAWN and (name := service_of(own.slot)) in sites:
+            endpoint = SharedEndpoint(node, shared_slot(id, own.slot), name, has_virtual=False, application=state.name)
+            yield network, replace(endpoint, routing=routing_of(state.services[name], None, ()))

@@ -25,7 +25,7 @@ from hypothesis import strategies as st
 
 from gary.core.deployments.networks.routing import Routing, decode_routing, encode_routing
 from gary.network.cluster_socket.base import ListedContainer, ListedNetwork, ListedService, Listing
-from gary.network.cluster_socket.docker_api import DockerApi, Refusal, parse_filters
+from gary.network.cluster_socket.docker_api import DockerApi, Refusal, events, parse_filters
 from gary.network.cluster_socket.http_server import CONNECTIONS_MAX
 from gary.network.cluster_socket.request_heads import HEADERS_MAX, LINE_BYTES_MAX, read_head
 from gary.network.cluster_socket.supervisor import ClusterSocketServers
@@ -100,6 +100,15 @@ def host(tmp_path):
         yield host
         host.run(host.agent.serve({}))
     assert not list(host.root.iterdir())
+
+
+def test_an_exited_container_is_listed_only_on_request_and_its_changes_are_events(host):
+    before, after = listing(web("1")), listing(web("1"))._replace(exited=(web("2"),))
+    host.serve(after)
+    everything = json.load(host.send("/containers/json?all=1").getresponse())
+    assert (host.names(), [each["State"] for each in everything]) == (["/shop-web-1"], ["running", "exited"])
+    assert host.get(f"/containers/{everything[1]['Id']}/json")["State"] == {"Status": "exited", "Running": False}
+    assert [each["Action"] for each in (*events(before, after), *events(after, before))] == ["die", "die"]
 
 
 def test_a_request_waits_until_the_first_listing_has_arrived(host):

@@ -16,7 +16,7 @@ from gary.core.io.https_requests import ServedCertificate
 from gary.model.identity import NodeId, service_of
 from gary.model.problem_codes import ProblemCode
 from gary.runtime.base import Container
-from gary.spec.domains import declared_domains, https_domains, names_its_port
+from gary.spec.domains import declared_domains, https_domains, is_wildcard, names_its_port
 from gary.text.shell_commands import shell_command
 from gary.text.utc_times import utc_minute
 
@@ -47,13 +47,16 @@ def fault_of(domain: str, certificate: ServedCertificate | None, now_s: float) -
     return None
 
 
-def fix_for(proxy: str) -> str:
+def fix_for(proxy: str, domain: str) -> str:
     """``proxy`` is the name of the proxy's application."""
     logs, restart = shell_command("gary logs {}", proxy), shell_command("gary restart {}", proxy)
-    return (
-        "check that each A and AAAA record of the name leads to the proxy, and none to a host that is down, and that "
-        f"port 80 is open; '{logs}' has the cause; once that is fixed, '{restart}' retries at once"
+    check = (
+        "a wildcard needs 'gary https --dns PROVIDER', with credentials for its zone"
+        if is_wildcard(domain)
+        else "unless the proxy uses --dns, check that each A and AAAA record of the name leads to it, and none to a "
+        "host that is down, and that port 80 is open"
     )
+    return f"{check}; '{logs}' has the cause; once that is fixed, '{restart}' retries at once"
 
 
 def without_proxy(state: State, service: str, domain: str, node: NodeId) -> DataFinding | None:

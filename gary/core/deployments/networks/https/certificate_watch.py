@@ -100,7 +100,7 @@ class CertificateWatch:
                 unrouted = [without_port(state, each, running[each.slot], name) for each in present]
                 if unrouted and all(unrouted):
                     self._domains[name].finding = unrouted[0]
-                elif any(map(serves, present)):  # The proxy requests a certificate only for a healthy container.
+                elif any(map(serves, present)):  # A service that is not healthy has another problem.
                     self._domains[name].end(ProblemCode.NO_HTTP_PORT)
                     routed.append(name)
             elif name in own and not promises_on(state, service, here.cluster.alive):
@@ -182,7 +182,7 @@ class CertificateWatch:
         best = best_certificate(name, (each for each in results if isinstance(each, ServedCertificate)))
         if fault := fault_of(name, best, here.clock.wall_s()):
             (code, cause), proxy = fault, proxies[results.index(best)] if best else answering[0]
-            domain.saw(DataFinding(here.node, "", code, name, cause, fix_for(proxy)), here.clock.now)
+            domain.saw(DataFinding(here.node, "", code, name, cause, fix_for(proxy, name)), here.clock.now)
             return ""
         assert best is not None
         domain.saw(None, here.clock.now)
