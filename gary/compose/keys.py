@@ -605,8 +605,9 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "failed](../operating/schedules.md#time-limits). Default: `0`, no limit."
         ),
         "domain": Supported(
-            "A DNS name, or a list of them, at which the proxy of [`gary https`](../operating/proxies.md) serves the "
-            "service. It adds Traefik's labels and the shared network `proxy`."
+            "A DNS name, a wildcard such as `*.example.com`, or a list of them, at which the proxy of "
+            "[`gary https`](../operating/https.md) serves the service. It adds Traefik's labels and the shared "
+            "network `proxy`."
         ),
         "port": Supported(
             "The container's HTTP port for `domain`. Default: the only TCP port under `ports` and `expose`, or else "
@@ -614,7 +615,7 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         ),
         "docker_socket": Supported(
             "`cluster`: the mount of Docker's socket becomes a read-only socket that shows a "
-            "[reverse proxy](../operating/proxies.md#your-own-proxy) the containers on all hosts. `engine`: it stays "
+            "[reverse proxy](../operating/https.md#your-own-proxy) the containers on all hosts. `engine`: it stays "
             "the socket of the host's engine. Default: `cluster` for Traefik and caddy-docker-proxy, and `engine` for "
             "other programs."
         ),

@@ -131,15 +131,13 @@ class ProblemCode(StrEnum):
     DRILL_FAILED = "drill_failed"
     """The last [drill](../operating/drills.md) from a copy or from a backup has failed. One that passes ends this."""
     CERTIFICATE_MISSING = "certificate_missing"
-    """The proxy has not got a domain's [certificate](../operating/certificates.md)."""
+    """The proxy has not got a domain's [certificate](../operating/https.md#fix-a-certificate)."""
     CERTIFICATE_EXPIRING = "certificate_expiring"
     """The proxy has not renewed a domain's certificate."""
     CERTIFICATE_EXPIRED = "certificate_expired"
     """A domain's certificate has expired."""
     NO_PROXY = "no_proxy"
-    """A service has a `domain`, but the proxy is
-    [stopped or not deployed](../operating/certificates.md#without-a-proxy).
-    """
+    """A service has a `domain`, but the [proxy](../operating/https.md) is stopped or not deployed."""
     NO_HTTP_PORT = "no_http_port"
     """A service has a `domain`, but neither the file nor its image names a port. Add `port` to `x-gary`."""
     JOB_FAILED = "job_failed"

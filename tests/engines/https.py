@@ -25,7 +25,7 @@ from tests.engines.hosts import Cluster, Host, in_parallel
 from tests.engines.namespaces import address, run
 from tests.engines.requirement import proxy_tools
 
-GUIDE = Path(__file__).parents[2] / "docs/operating/proxies.md"
+GUIDE = Path(__file__).parents[2] / "docs/operating/https.md"
 _HAPROXY = "haproxy:3.2-alpine"
 _NGINX = r"""
 mkdir -p /var/lib/nginx /var/log/nginx /etc/nginx/conf.d
@@ -42,8 +42,9 @@ exec /usr/sbin/nginx -g 'daemon off;'
 
 
 def guide_files() -> dict[str, Any]:
-    """Return the Compose files of the guide, by application name."""
+    """Return the Compose files of the guide, by application name. ``blog`` is ``cart`` without sticky sessions."""
     blocks = re.findall(r"```yaml\n(name: .*?)```", GUIDE.read_text(), re.DOTALL)
+    blocks += [re.sub(r".*sticky.*\n", "", each.replace("cart", "blog")) for each in blocks if "name: cart" in each]
     return {file["name"]: file for file in map(yaml.safe_load, blocks)}
 
 
@@ -129,8 +130,8 @@ class Acme:
 
 
 @contextlib.contextmanager
-def acme_server(hosts: Cluster, host: Host, ip: str, directory: Path) -> Iterator[Acme]:
-    """Run Pebble on ``host``. It resolves every name to ``ip``, and validates challenges on the standard ports."""
+def acme_server(hosts: Cluster, host: Host, ip: str, directory: Path, name_server: str = "") -> Iterator[Acme]:
+    """Run Pebble on ``host``. Without a ``name_server``, it resolves every name to ``ip``."""
     own, certificate, key, log = (
         address(host.number),
         directory / "pebble.pem",
@@ -144,11 +145,11 @@ def acme_server(hosts: Cluster, host: Host, ip: str, directory: Path) -> Iterato
     settings |= {"certificate": str(certificate), "privateKey": str(key)}
     (directory / "pebble.json").write_text(json.dumps({"pebble": settings}))
     dns = ["pebble-challtestsrv", "-defaultIPv4", ip, "-defaultIPv6=", "-http01=", "-https01="]
-    pebble = ["pebble", "-config", str(directory / "pebble.json"), "-dnsserver", "127.0.0.1:8053"]
+    pebble = ["pebble", "-config", str(directory / "pebble.json"), "-dnsserver", name_server or "127.0.0.1:8053"]
     root = ["sh", "-c", f"curl -s --noproxy '*' --cacert {certificate} https://{own}:15000/roots/0 || true"]
     with contextlib.ExitStack() as stack:
         output = stack.enter_context(log.open("wb"))
-        for command in (dns, pebble):
+        for command in (pebble,) if name_server else (dns, pebble):
             process = host.machine.spawn(command, output, {"PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_NONCEREJECT": "0"})
             stack.callback(process.wait, 10)
             stack.callback(process.send, signal.SIGKILL)

@@ -1,5 +1,7 @@
 name: edge
 
+CLAIM| include: [CLAIM_FILE]
+CLAIM|
 services:
   # Accepts the clients, and tells Traefik their addresses with the PROXY protocol.
   forwarder:
@@ -12,6 +14,7 @@ services:
     configs: [{source: forwarder, target: /etc/forwarder.cfg}]
     ports: ["80:80", "443:443"]
     PLACEMENT
+CLAIM|       claim: CLAIM_SERVICE
 
   # It trusts the PROXY protocol from the default network. Do not publish its ports 80 and 443.
   traefik:
@@ -29,11 +32,13 @@ services:
       - --entrypoints.websecure.address=:443
       - --entrypoints.websecure.http.tls.certresolver=letsencrypt
       - --entrypoints.websecure.transport.respondingtimeouts.readtimeout=12h
-      - --certificatesresolvers.letsencrypt.acme.httpchallenge.entrypoint=web
+HTTP|       - --certificatesresolvers.letsencrypt.acme.httpchallenge.entrypoint=web
+DNS|       - --certificatesresolvers.letsencrypt.acme.dnschallenge.provider=DNS_PROVIDER
       - --certificatesresolvers.letsencrypt.acme.storage=/certificates/acme.json
     configs:
       - {source: start, target: /etc/start.sh}
       - {source: retry, target: /etc/retry.sh}
+DNS|     secrets: [{source: DNS_SECRET, target: acme}]
     volumes:
       - /var/run/docker.sock:/var/run/docker.sock:ro
       - certificates:/certificates
@@ -50,6 +55,9 @@ networks:
   proxy:
     name: proxy
 
+DNS| secrets:
+DNS|   DNS_SECRET: {external: true}
+DNS|
 configs:
   forwarder:
     content: |
@@ -115,6 +123,14 @@ configs:
         sed -i 's/"Email": ""/"Email": "none"/' /certificates/acme.json
       fi
 
+DNS|       # The provider's settings are lines of the form NAME=VALUE. No value is expanded or printed.
+DNS|       while read -r line || [ -n "$$line" ]; do
+DNS|         line=$$(printf %s "$${line#export }" | tr -d '\r')
+DNS|         name=$${line%%=*} value=$${line#*=}
+DNS|         case $$value in \"*\" | \'*\') value=$${value#?} && value=$${value%?} ;; esac
+DNS|         case $$name in "" | "$$line" | [0-9]* | *[!A-Za-z0-9_]*) ;; *) export "$$name=$$value" ;; esac
+DNS|       done < /run/secrets/acme
+DNS|
       mkdir -p /tmp/retry
       [ -p /tmp/log ] || mkfifo /tmp/log
       (cd /tmp && exec sh /etc/retry.sh < log) &

@@ -171,7 +171,7 @@ HOSTS = (
     ),
     Row(
         "Docker's socket",
-        "Traefik and caddy-docker-proxy get a [read-only socket](operating/proxies.md#what-the-proxy-sees) that "
+        "Traefik and caddy-docker-proxy get a [read-only socket](operating/https.md#what-the-proxy-sees) that "
         "lists the healthy containers of their networks on all hosts, with only their routing labels. Other "
         "programs see the containers of their own host.",
         "An engine knows only one host.",

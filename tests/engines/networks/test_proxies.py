@@ -129,6 +129,14 @@ def test_two_applications_that_both_have_a_web_are_served_over_https_at_one_addr
         assert len({browser.get() for _ in range(4)}) == 2, "both replicas get requests"
 
 
+def test_a_stopped_site_answers_503(sites: Sites) -> None:
+    sites.live[0].agent.gary("stop", "shop")
+    sites.seconds_until(lambda: sites.page("shop") == "503", "shop is unavailable")
+    assert sites.page("blog").startswith("blog ")
+    sites.live[0].agent.gary("start", "shop")
+    sites.wait_for("shop", "one")
+
+
 def test_a_site_sees_the_clients_address_and_no_client_or_container_can_claim_another(sites):
     assert seen_as(sites.client, ADDRESS, "shop.example.com", sites.acme.root) == {sites.client.ip}
     host, site = next((host, each) for host in sites.live for each in host.running() if each.slot == "web/1")

@@ -1,17 +1,18 @@
 """The script in the file of ``gary https`` that makes Traefik retry certificates."""
 
 import subprocess
-from importlib.resources import files
 from itertools import pairwise
 
 import yaml
+
+from gary.cli.networks.https_file import ProxyOptions, compose_file
 
 FAILURE = 'ERR Unable to obtain ACME certificate for domains error="no record" domains=["{}"] routerName=a\n'
 
 
 def retries(directory, log="", quarter_hours=0, new_failure_at=-1):
     """Run the script with a virtual clock, and return the quarter hours at which it has changed the configuration."""
-    script = yaml.safe_load(files("gary.cli.networks").joinpath("https.yaml").read_text().replace("PLACEMENT", ""))
+    script = yaml.safe_load(compose_file(ProxyOptions()))
     clock = f"""
         sleep() {{
             now=$((now + $1 / 900))
