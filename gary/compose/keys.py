@@ -345,7 +345,7 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         ),
         "restart": Supported(
             "`no`, `always`, `on-failure[:n]` or `unless-stopped`. Default: `on-failure`, so a program that exits with "
-            "0 [stays finished](../concepts.md#containers-that-exit)."
+            "0 [stays finished](../operating/jobs.md#containers-that-exit)."
         ),
         "stop_grace_period": Supported("Default 10s."),
         "stop_signal": Supported(""),
@@ -424,7 +424,7 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         ),
         "pre_start": Supported(
             "Containers that must succeed, one after another, before the service starts. Each becomes a "
-            "[job](../concepts.md#jobs) named `SERVICE-pre-start-N`, with the service's variables, networks, secrets, "
+            "[job](../operating/jobs.md) named `SERVICE-pre-start-N`, with the service's variables, networks, secrets, "
             "named volumes and bind mounts. The hooks run again whenever a command replaces the service's containers, "
             "or starts the stopped service. If the service has data, its old version stops first. The service cannot "
             "list anonymous volumes."
@@ -547,7 +547,7 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "fences the node, and starts them from a copy of their data. Default: `hold` if the service has "
             "`replicate`, or writes to volumes or bind mounts, even to a volume that only its image declares. "
             "Otherwise `heal`. With a `schedule`, `hold` means that each run happens "
-            "[at most once](../operating/schedules.md#partitions)."
+            "[at most once](../operating/jobs.md#partitions)."
         ),
         "replicate": Supported(
             "`true`, or a mapping of [settings](#x-garyreplicate): other hosts keep copies of the service's data. "
@@ -584,7 +584,7 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "colocate": Supported(
             "`false`: the service need not [run on one host](../operating/data.md#services-that-stay-together) with "
             "those that it could reach through disposable files, the host's ports or its namespaces. With "
-            "`host-gateway`, it also need not [stay on its host](../operating/nodes.md#programs-on-the-host). Default: "
+            "`host-gateway`, it also need not [stay on its host](placement.md#programs-on-the-host). Default: "
             "`true`."
         ),
         "share_data": Supported(
@@ -596,13 +596,13 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "are read for the last time."
         ),
         "schedule": Supported(
-            "Run the service as a [scheduled job](../operating/schedules.md): five cron fields, or `@hourly`, "
+            "Run the service as a [scheduled job](../operating/jobs.md): five cron fields, or `@hourly`, "
             "`@daily`, `@weekly` or `@monthly`."
         ),
         "timezone": Supported("The time zone of `schedule`, such as `Europe/Berlin`. Default: `UTC`."),
         "timeout": Supported(
             "How long a job may run, such as `30m`. Then it is [stopped and has "
-            "failed](../operating/schedules.md#time-limits). Default: `0`, no limit."
+            "failed](../operating/jobs.md#time-limits). Default: `0`, no limit."
         ),
         "domain": Supported(
             "A DNS name, a wildcard such as `*.example.com`, or a list of them, at which the proxy of "

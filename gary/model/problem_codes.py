@@ -25,7 +25,7 @@ class ProblemCode(StrEnum):
     to its replicas instead.
     """
     RUN_OVERDUE = "run_overdue"
-    """A [scheduled run](../operating/schedules.md#time-limits) takes so long that later runs are skipped."""
+    """A [scheduled run](../operating/jobs.md#time-limits) takes so long that later runs are skipped."""
     ADDRESS_FAILING = "address_failing"
     """Another machine or application has a [floating address](../operating/floating-addresses.md), its
     [claim command](../operating/floating-addresses.md#claim-commands) fails, or no host can hold it.
@@ -141,7 +141,7 @@ class ProblemCode(StrEnum):
     NO_HTTP_PORT = "no_http_port"
     """A service has a `domain`, but neither the file nor its image names a port. Add `port` to `x-gary`."""
     JOB_FAILED = "job_failed"
-    """The last [scheduled run](../operating/schedules.md) has failed or missed its time."""
+    """The last [scheduled run](../operating/jobs.md#run-a-job-on-a-schedule) has failed or missed its time."""
     UPDATE_FAILED = "update_failed"
     """An update has failed or was rolled back. This ends with the next deploy."""
 
