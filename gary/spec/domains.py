@@ -80,6 +80,16 @@ def domains_in(labels: Iterable[tuple[str, str]]) -> set[str]:
     return {name.lower() for key, rule in labels if _RULE.fullmatch(key) for name in _HOST.findall(rule)}
 
 
+def wildcard_routers(spec: Spec) -> set[frozenset[tuple[str, str]]]:
+    """Return the labels with the rule and the priority of each router that names a wildcard."""
+    found = set()
+    for labels in (each for service in spec.services for each in (service.labels, service.service_labels)):
+        for key, _ in (label for label in labels if any(map(is_wildcard, domains_in([label])))):
+            terms = key.lower(), key.lower().removesuffix("rule") + "priority"
+            found.add(frozenset(label for label in labels if label[0].lower() in terms))
+    return found
+
+
 def declared_domains(service: Service) -> list[str]:
     """Return the names that ``x-gary.domain`` has given to ``service``."""
     rules = ((label, _RULE.fullmatch(label[0])) for label in service.labels)

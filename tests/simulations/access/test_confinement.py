@@ -30,6 +30,7 @@ from gary.spec import (
     to_json,
 )
 from gary.spec.backups import Retention
+from gary.spec.domains import domain_labels
 from gary.spec.external import secret
 from gary.spec.repositories import secret_file
 from tests.simulations.access.test_roles import KEY, Scene
@@ -244,6 +245,23 @@ def test_a_deployer_keeps_a_domain_but_adds_none():
     scene.run("deploy", spec=to_json(scene.changed(user="nobody")))
     for change in ({"labels": blog}, {"service_labels": blog}):
         assert "it adds the domain blog.example.com" in scene.refusal("deploy", spec=to_json(scene.changed(**change)))
+
+
+@pytest.mark.long
+def test_a_deployer_keeps_a_wildcard_but_cannot_put_it_before_the_names_of_others():
+    given, priority = domain_labels(["*.example.com"], 80), "traefik.http.routers.gary__example_com.priority"
+    scene = Scene(labels=tuple(sorted(given.items())))
+    scene.grant("deploy")
+    scene.run("deploy", spec=to_json(scene.changed(user="nobody")))
+    for labels in (
+        given | {priority: "1000"},
+        given | {priority.replace("priority", "Priority"): "1000"},
+        {key: value for key, value in given.items() if key != priority},
+        given | {"traefik.http.routers.second.rule": "Host(`*.example.com`)"},
+        given | domain_labels(["*.example.org"], None),
+    ):
+        changed = scene.changed(labels=tuple(sorted(labels.items())))
+        assert "wildcard" in scene.refusal("deploy", spec=to_json(changed))
 
 
 # Revocation

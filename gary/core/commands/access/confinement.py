@@ -27,7 +27,7 @@ from gary.protocol import operations as ops
 from gary.protocol.operations import Caller
 from gary.runtime.base import volume_names
 from gary.spec import Backup, File, Payload, RuntimeName, Service, Spec, SpecError, from_json
-from gary.spec.domains import domains_in
+from gary.spec.domains import domains_in, wildcard_routers
 from gary.spec.external import PREFIX, external_files
 from gary.spec.host_data import application_directory, is_application_path, is_within, source_of
 from gary.spec.pinning import without_pins_and_restarts
@@ -174,6 +174,8 @@ def _added_access(here: CommandedNode, state: State, spec: Spec, *, has_images: 
     for field, value in admin_values(replace(spec, backup=None)):
         if (field, value) not in chosen:
             yield f"it sets {_KEYS.get(field, field)}"
+    if wildcard_routers(spec) - wildcard_routers(old):
+        yield "it adds or changes the route of a wildcard domain, which could take the names of other applications"
     yield from _added_logging(old, spec)
     yield from _exposed_credentials(old, spec, has_images=has_images)
     yield from _ports_of_agents(here, old, spec)
