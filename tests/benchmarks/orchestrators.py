@@ -3,7 +3,8 @@
     python -m tests.benchmarks.orchestrators [--case small] [--repeats 3] [--only gary] [--json figures.json]
 
 The small case has one application with 20 containers on five hosts. See ``many_applications`` for the large case,
-and ``overhead`` for the comparison with Swarm at that size.
+and ``overhead`` for the comparison with Swarm at that size. The large case's disk images need more than 60 GB in
+``TMPDIR``, which can be a file system in a sparse file.
 
 Needs root and the prerequisites of the engine tests. Timing starts when the request is sent to the local API, or when
 the host is lost, and stops when the engines report the containers as running. All contestants use the same image on
