@@ -30,6 +30,7 @@ SAVED_BY = {
     "sources": "replication/document_entry.py",
     "slots": "replication/home/home.py",
     "job_terms": "replication/home/job_results.py",
+    "job_starts": "replication/home/job_results.py",
     "versions": "replication/home/versions.py",
 }
 """The owner of each field of ``SavedGroup``. A change of the stage may store any field with it."""

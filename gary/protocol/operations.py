@@ -693,13 +693,17 @@ END_LEFT_GROUPS: Operation[common.Empty] = Operation(
 
 # Drills
 
-DRILL: Operation[drills.DrillReply, backups.JobStep] = Operation(
-    "drill",
-    {_ADMIN: "drills.operation:route", _MEMBER: "drills.operation:run"},
-    f"{_POST}/drill",
-    *(Field("backup", text(64), None), Field("checks", array, None), Field("keep", flag, False)),
+_DRILL_HANDLERS = {_ADMIN: "drills.operation:route", _MEMBER: "drills.operation:run"}
+_DRILL = (
+    *(Field("checks", array, None), Field("keep", flag, False)),
     Field("timeout_s", seconds(days_max=7), DRILL_TIMEOUT_S),
-    traits=_STREAMS,
+)
+DRILL: Operation[drills.DrillReply, backups.JobStep] = Operation(
+    "drill", _DRILL_HANDLERS, f"{_POST}/drill", Field("backup", text(64), None), *_DRILL, traits=_STREAMS
+)
+# This is no argument of ``drill``, because Gary 0.17 would ignore that in a signed command, and use other data.
+DRILL_SNAPSHOT: Operation[drills.DrillReply, backups.JobStep] = Operation(
+    "drill_snapshot", _DRILL_HANDLERS, f"{_POST}/snapshots/drill", _ID, *_DRILL, traits=_STREAMS
 )
 RUN_CHECK: Operation[drills.RunCheckReply] = Operation(
     "run_check", {_MEMBER: "drills.checks:run"}, "", _SLOT, Field("command", strings)

@@ -3,12 +3,12 @@
 import contextlib
 import json
 import re
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
-from typer.core import TyperCommand
 
 from gary.cli.application_names import application
+from gary.cli.backups.saved_data_options import OptionalBackupId, check_choice
 from gary.cli.exit_codes import FAILED, BadInput
 from gary.cli.options import AsJson, OptionalApp, client
 from gary.cli.subcommands import subcommand
@@ -17,29 +17,22 @@ from gary.model.identity import normalized_name
 from gary.protocol import operations as ops
 
 
-class _OptionalBackupId(TyperCommand):
-    """Lets ``--backup`` stand without its ID. Typer has no options with an optional value."""
-
-    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
-        words = list(args)
-        for place, (word, following) in enumerate(zip(args, [*args[1:], ""], strict=False)):
-            if word == "--backup" and not re.fullmatch(f"[0-9a-f]{{8}}|{ops.NEWEST_BACKUP}", following):
-                words[place] = f"--backup={ops.NEWEST_BACKUP}"
-        return super().parse_args(ctx, words)
-
-
 @subcommand(
     "gary drill shop",
     "gary drill shop --backup",
-    "gary drill shop --backup 3fa9c2d1 --keep",
+    "gary drill shop --backup 3fa9c2d1",
+    "gary drill shop --snapshot 9c41e07b --keep",
     "gary drill shop --check 'cache=redis-cli dbsize'",
-    cls=_OptionalBackupId,
+    cls=OptionalBackupId,
 )
 def drill(
     context: typer.Context,
     app: OptionalApp = None,
     backup: Annotated[
         str | None, typer.Option(metavar="[ID]", help="Use the newest backup, or this one, instead of a copy.")
+    ] = None,
+    snapshot: Annotated[
+        str | None, typer.Option(metavar="ID", help="Use this snapshot, with the services as they were at its time.")
     ] = None,
     check: Annotated[
         list[str] | None,
@@ -53,7 +46,7 @@ def drill(
     ] = ops.DRILL_TIMEOUT_S,
     as_json: AsJson = False,
 ) -> None:
-    """Test that an application comes back from a replicated copy, or from a backup.
+    """Test that an application comes back from a replicated copy, a snapshot or a backup.
 
     Starts a second instance, APP-drill, from that data, waits until it is healthy, reports, and removes it. The
     instance has no published ports, cannot connect out, and writes only to its own copies.
@@ -66,10 +59,10 @@ def drill(
     from gary.cli.backups.backup_steps import result_of
     from gary.cli.drills.drill_output import print_report
 
-    if backup == "":
-        raise BadInput("invalid --backup: expected an ID from 'gary backups', or no value for the newest")
+    check_choice(snapshot, backup)
     checks, name = list(map(_check, check or ())), application(client(context), app)
-    items = client(context).stream(ops.DRILL, app=name, backup=backup, checks=checks, keep=keep, timeout_s=timeout_s)
+    operation, data = (ops.DRILL_SNAPSHOT, {"id": snapshot}) if snapshot else (ops.DRILL, {"backup": backup})
+    items = client(context).stream(operation, app=name, checks=checks, keep=keep, timeout_s=timeout_s, **data)
     try:
         report = result_of(items, lambda item: item if "passed" in item else None, is_quiet=as_json)
     except KeyboardInterrupt:

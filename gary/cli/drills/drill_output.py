@@ -23,6 +23,9 @@ _CHECK_LINES_SHOWN = 20
 def print_report(report: DrillReply) -> None:
     name, instance, host = report["name"], report["instance"], report["node_name"]
     source = f"backup {report['backup']}" if report["backup"] else f"a {report['source']}"
+    if snapshot := report.get("snapshot"):
+        generation = report.get("generation")
+        source = f"snapshot {snapshot}" + (f", with generation {generation}" if generation else "")
     print_stdout(f"{name}: drill on {host}, from {source}")
     if made := age(report["data_age_s"]):
         print_stdout(f"  data from {made}")

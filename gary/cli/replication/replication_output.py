@@ -24,6 +24,7 @@ if TYPE_CHECKING:
         OperationRow,
         PromoteReply,
         SnapshotFacts,
+        SnapshotRow,
         SnapshotsReply,
     )
     from gary.protocol.replies.status import StatusReply
@@ -137,18 +138,27 @@ def snapshot_phrase(snapshot: SnapshotFacts) -> str:
 
 
 def snapshots_table(answer: SnapshotsReply) -> RenderableType:
-    table = TextTable("ID", "TAKEN", "AGE", "HOST", "SIZE", "KEPT", prose=("KEPT",), spare=("SIZE", "TAKEN"))
+    table = TextTable("ID", "TAKEN", "AGE", "HOST", "SIZE", "NOTE", prose=("NOTE",), spare=("SIZE", "TAKEN"))
     for row in answer["snapshots"]:
-        updated = ", ".join(row["before_update_of"])
         table.add(
             row["id"] + " (may be damaged)" * row["is_damaged"] + " (abandoned)" * row.get("is_abandoned", False),
             local_time(row["taken_at"]),
             age(row["age_s"]),
             ", ".join(row["hosts"]),
             format_size(row["size_bytes"]),
-            row["kept_for"] or (updated and f"from before an update of {updated}"),
+            _snapshot_notes(row),
         )
     return table
+
+
+def _snapshot_notes(row: SnapshotRow) -> list[str]:
+    notes = {
+        "kept: ": row["kept_for"],
+        "from before an update of ": ", ".join(row["before_update_of"]),
+        "from before the job ": ", ".join(row.get("before_jobs", ())),
+        "from before a failover or move to ": row.get("before_new_home"),
+    }
+    return [label + value for label, value in notes.items() if value]
 
 
 def promotion_lines(app: str, plan: PromoteReply) -> list[str]:

@@ -23,12 +23,14 @@ def snapshots(
 ) -> None:
     """List the snapshots of a replicated service, newest first.
 
-    Gary deletes old snapshots of the history by itself. A KEPT snapshot has writes that the service no longer has, for
+    NOTE marks the last snapshot from before an update, a recent job or 'gary run', and a failover or move. With
+    --snapshot ID, 'gary cp' reads files from a snapshot, 'gary drill' starts a second instance from it, and
+    'gary restore' goes back to it.
+
+    Gary deletes old snapshots of the history by itself. A kept snapshot has writes that the service no longer has, for
     example after a failover, and stays until you remove it. One from before an update stays for at least a day, if the
     disk has room. An abandoned snapshot has some of the writes of a kept one, and is deleted like the history. SIZE is
     the approximate size of a snapshot's files, most of which it shares with the others.
-
-    'gary restore APP/SERVICE --snapshot ID' goes back to a snapshot.
     """
     (app, slot), agent = split_service(name), client(context)
     if remove is not None:

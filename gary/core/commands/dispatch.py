@@ -29,7 +29,7 @@ _NEED_NEWEST_DOCUMENT = (ops.SCALE, ops.RESTART, ops.STOP, ops.START, ops.ROLLBA
 NEED_ALL_MEMBERS = (
     *_NEED_NEWEST_DOCUMENT,
     *(ops.RESOLVE, ops.DEPLOY, ops.REMOVE, ops.REBALANCE, ops.MOVE, ops.RELEASE, ops.PROMOTE),
-    *(ops.BACKUP, ops.RESTORE, ops.RESTORE_SNAPSHOT, ops.DRILL),
+    *(ops.BACKUP, ops.RESTORE, ops.RESTORE_SNAPSHOT, ops.DRILL, ops.DRILL_SNAPSHOT),
 )
 """These start, stop or move containers, so they are refused while a member's Gary is too old to learn of that."""
 

@@ -7,7 +7,8 @@ chooses the role, thins the store, and decides what the group's containers on th
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 
 from gary.core.deployments.backups.restores import unfinished
@@ -58,7 +59,7 @@ from gary.core.replication.operations import DATA_MISSING
 from gary.core.replication.participant import Participant
 from gary.core.replication.routine_reports import is_routine
 from gary.core.replication.scrubs import Scrubs
-from gary.core.replication.store.history import kept_snapshots, replaced, surplus
+from gary.core.replication.store.history import kept_snapshots, last_before, replaced, surplus
 from gary.core.replication.transfers import Transfers
 from gary.model.identity import NodeId, Slot, service_of
 from gary.spec.replication import Replicate
@@ -82,7 +83,7 @@ class Group:
         self.candidacy = Candidacy(self.local, self.lease, self.transfers)
         self.job_results = JobResults(self.local, self.home, self.candidacy.has_writes_of)
         self.late_copies = LateCopies(self.local)
-        self.drilled: Position | None = None
+        self.being_read: list[Position] = []
         self._holder = Holder(self.local, self.lease, self.transfers, self.candidacy)
         self._all_groups = all_groups
         self._last_writes = LastWrites(self.local)
@@ -278,9 +279,15 @@ class Group:
             kept_for = "this host's last writes, which a failover left behind"
             local.take_snapshot(live, stepped_down, kept_for, taken_s=taken_s)
 
-    def keep_for_drill(self, position: Position | None) -> None:
-        """Keep the snapshot that a drill is copying, unless the store is short of space. None ends that."""
-        self.drilled = position
+    @contextmanager
+    def reading(self, position: Position) -> Iterator[None]:
+        """Keep a snapshot during the block, for a drill or ``gary cp``, unless the store is short of space."""
+        self.being_read.append(position)
+        try:
+            yield
+        finally:
+            self.being_read.remove(position)
+            self.local.wake(self.local.now)
 
     def _thin(self) -> None:
         local, store = self.local, self.local.store
@@ -297,10 +304,11 @@ class Group:
         else:
             settings = Replicate() if local.spec is None else local.spec.settings
             is_short = store.contents is not None and store.contents.is_short_of_space
-            needed = self._needed() if is_short else self._needed() | needed_for_rollbacks(local)
-            if self.drilled is not None and not is_short:
-                needed.add(self.drilled)
-            doomed = surplus(store.snapshots, local.here.node, needed, 0 if is_short else settings.history_bytes)
+            needed = self._needed() if is_short else self._needed().union(needed_for_rollbacks(local), self.being_read)
+            taken_s = {each.position: each.taken_s for each in store.snapshots} if local.saved.job_starts else {}
+            before_jobs = [last_before(taken_s, local.record, at_s) for _, at_s in local.saved.job_starts]
+            limit_bytes = 0 if is_short else settings.history_bytes
+            doomed = surplus(store.snapshots, local.here.node, needed, limit_bytes, before_jobs)
             if not local.voter.is_home:  # A home's damaged snapshots are still parents of increments.
                 doomed = replaced(store.snapshots, local.here.node, store.is_damaged) or doomed
         self._delete(doomed)

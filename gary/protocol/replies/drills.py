@@ -1,6 +1,6 @@
 """Replies about drills, and their part of a status."""
 
-from typing import TypedDict, final
+from typing import NotRequired, TypedDict, final
 
 
 class ComparedData(TypedDict):
@@ -42,13 +42,15 @@ class LastOutput(TypedDict):
 
 
 class DrillReport(TypedDict):
-    """``docs/operating/drills.md`` describes the fields."""
+    """``docs/reference/api.md`` describes the fields."""
 
     name: str
     instance: str
     node_name: str
     source: str
     backup: str | None
+    snapshot: NotRequired[str | None]
+    generation: NotRequired[int | None]
     data_age_s: int | None
     healthy_after_s: float | None
     is_kept: bool

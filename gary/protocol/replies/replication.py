@@ -17,6 +17,9 @@ class SnapshotFacts(TypedDict):
     before_update_of: list[str]
     # In a listing: it is not kept, but has writes that the service no longer has
     is_abandoned: NotRequired[bool]
+    # In a listing: it is the last one before these jobs started, or before a failover or move to that node
+    before_jobs: NotRequired[list[str]]
+    before_new_home: NotRequired[str | None]
 
 
 class SnapshotRow(SnapshotFacts):

@@ -20,7 +20,7 @@ _DEPLOY = f"""
     left_edits rollback run scale secret start start_run stop
 """
 _ADMIN = (
-    f"{_DEPLOY} accept drill grant grant_role promote read_backup release remove remove_snapshot restore "
+    f"{_DEPLOY} accept drill drill_snapshot grant grant_role promote read_backup release remove remove_snapshot restore "
     "restore_snapshot"
 )
 _SIGNED = "filtered_logs hello previous_logs staying summary"
@@ -54,7 +54,7 @@ PERMITTED = {
     "unknown key for the cluster": "",
     "other node": _NODES,
     "member": f"""
-        drill run_check
+        drill drill_snapshot run_check
         {_NODES} ask_engine backup_slots begin_move begin_promotion begin_snapshot_restore container_ticket
         content_holdings content_ticket data_ticket delete_snapshot end_move end_run group_reports local_filtered_logs
         local_filtered_previous_logs local_logs local_previous_logs local_stats measure_data move_progress offer_slots
@@ -66,6 +66,7 @@ ROLES = [str(role) for role in Role]
 AFTER_0_17 = {
     "actions",
     "check_needs",
+    "drill_snapshot",
     "earlier_images",
     "inspect_upload",
     "layer_files",

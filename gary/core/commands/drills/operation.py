@@ -11,7 +11,7 @@ from gary.core.commands.drills.checks import parse_checks
 from gary.core.commands.drills.data import hosts, sources
 from gary.core.commands.drills.health import POLL_S, failure_logs
 from gary.core.commands.drills.instance import new_drill
-from gary.core.commands.drills.steps import DrillSteps
+from gary.core.commands.drills.steps import DrillSteps, wanted_data
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.preconditions import check_is_application, check_not_expelled
@@ -21,7 +21,7 @@ from gary.core.messaging.rpc import WINDOW, PeerLost
 from gary.core.volumes.moves.node_interface import REQUEST_TIMEOUT_S
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId
-from gary.protocol import operations as ops
+from gary.protocol.operations import Operation
 from gary.spec.drills import Drill, drill_name
 from gary.text.shell_commands import shell_command
 
@@ -44,13 +44,15 @@ async def route(here: CommandedNode, command: Command[JobStep], original: Deploy
         raise CommandError(ErrorCode.CONFLICT, f"cannot drill {drill.name}: it is itself a drill", hint)
     command.send({"progress": "choosing a host"})
     await _wait_for_name(here, original.name)
-    nodes = await hosts.candidates(here, original, from_backup=bool(command["backup"]))
+    snapshot, backup = wanted_data(command)
+    nodes = await hosts.candidates(here, original, snapshot, from_backup=bool(backup))
     return await (run(here, command, original) if here.node in nodes else _forward(here, command, original, nodes[0]))
 
 
 async def _forward(here: CommandedNode, command: Command[JobStep], original: Deployment, node: NodeId) -> DrillReply:
-    arguments = {field.name: command[field.name] for field in ops.DRILL.fields} | {"deployment": original.id}
-    reply = here.tasks.stream(node, ops.DRILL, arguments, REQUEST_TIMEOUT_S, command.send, lambda: WINDOW)
+    arguments = {field.name: command[field.name] for field in command.operation.fields} | {"deployment": original.id}
+    operation: Operation[DrillReply, JobStep] = command.operation
+    reply = here.tasks.stream(node, operation, arguments, REQUEST_TIMEOUT_S, command.send, lambda: WINDOW)
     try:
         return await here.tasks.timeout(reply, command["timeout_s"] + 3 * REMOVAL_WAIT_S)
     except PeerLost as error:
@@ -155,7 +157,8 @@ def _public_failure(report: DrillReport, *, has_data: bool) -> str:
 def _record(here: CommandedNode, original: Deployment, report: DrillReport, failure: str) -> None:
     outcome = f"failed: {failure}" if failure else "passed"
     here.events.tell("drill", f"a drill from a {report['source']} {outcome}", deployment=report["name"])
-    if held(here, original.id) is original:
+    # An old snapshot says nothing about whether the application would come back today.
+    if held(here, original.id) is original and not report.get("snapshot"):
         number, draft = max((each.number for each in original.state.drills), default=0) + 1, original.document.draft()
         ended_s = int(here.clock.wall_s())
         draft.record_drill(DrillRecord(number, here.node, report["source"], ended_s, len(report["checks"]), failure))

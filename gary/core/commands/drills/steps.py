@@ -30,18 +30,26 @@ CHECK_RETRY_S = 180.0
 """How long checks are repeated if a service has no health check, and so may not be ready."""
 
 
+def wanted_data(command: Command) -> tuple[str, str]:
+    """Return the snapshot and the backup that a command names. Both are empty for the newest copy."""
+    return (command["id"], "") if command.operation is ops.DRILL_SNAPSHOT else ("", command["backup"] or "")
+
+
 class DrillSteps:
     """``report`` has what is known so far, also after ``run`` has failed or was cancelled."""
 
     def __init__(
         self, here: CommandedNode, command: Command, original: Deployment, drill: Drill, source: DrillSource
     ) -> None:
+        snapshot, backup = wanted_data(command)
         self.report: DrillReport = {
             "name": drill.original,
             "instance": drill.name,
             "node_name": here.settings.name,
-            "source": "backup" if command["backup"] else "copy",
+            "source": "snapshot" if snapshot else "backup" if backup else "copy",
             "backup": None,
+            "snapshot": snapshot or None,
+            "generation": None,
             "data_age_s": None,
             "healthy_after_s": None,
             "is_kept": False,
@@ -79,12 +87,13 @@ class DrillSteps:
             raise TaskFailed(f"{listed(lost)} did not stay healthy")
 
     async def _choose_data(self) -> None:
-        source, backup = self._source, self._command["backup"]
+        source, (snapshot, backup) = self._source, wanted_data(self._command)
         if backup:
             await source.choose_backup("" if backup == ops.NEWEST_BACKUP else backup)
             self.report["backup"] = source.id
         else:
-            await source.choose_copy()
+            await source.choose_copy(snapshot)
+            self.report["generation"] = source.generation
         self.report["data_age_s"] = round(source.age_s)
 
     def _isolate(self) -> Isolated:

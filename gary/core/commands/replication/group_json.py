@@ -23,7 +23,7 @@ from gary.core.replication.failover.protocol import reaches_minimum
 from gary.core.replication.fitness import SelfReport, fitness_of, is_worth_moving
 from gary.core.replication.holder.lost_writes import replaced_at_s
 from gary.core.replication.operations import COPYING
-from gary.core.replication.store.history import is_in_lineage
+from gary.core.replication.store.history import before_new_homes, is_in_lineage, last_before
 from gary.model.host_faults import HostFault, Overload
 from gary.model.identity import NodeId
 from gary.spec import Partition
@@ -311,15 +311,22 @@ class GroupJson:
     def snapshots(self, survey: Survey, history_of: NodeId) -> list[SnapshotRow]:
         """Return all snapshots of the node ``history_of``, the newest first.
 
-        Those of other members are included if they are kept, or from before an update.
+        Those of other members are included if they are kept, or the last one before an update, a job or a failover.
         """
+        taken_s = {s.position: s.taken_s for report in survey.reports.values() for s in report.snapshots}
+        jobs = [(last_before(taken_s, survey.record, at_s), job) for job, at_s in survey.job_starts]
+        homes = before_new_homes(taken_s, survey.record)
         rows: dict[str, SnapshotRow] = {}
         for node, report in sorted(survey.reports.items(), key=lambda item: self.names(item[0])):
-            for snapshot in (s for s in report.snapshots if s.kept_for or s.before_update or node == history_of):
+            for snapshot in report.snapshots:
+                before_jobs, home = {job for at, job in jobs if at == snapshot.position}, homes.get(snapshot.position)
+                if not (snapshot.kept_for or snapshot.before_update or before_jobs or home or node == history_of):
+                    continue
                 row = rows.setdefault(snapshot.id, {**self.snapshot(snapshot), "hosts": [], "kept_for": ""})
                 row["hosts"].append(self.names(node))
                 row["kept_for"] = row["kept_for"] or snapshot.kept_for
                 row["before_update_of"] = sorted({*row["before_update_of"], *snapshot.before_update})
+                row["before_jobs"], row["before_new_home"] = sorted(before_jobs), home and self.names(home)
                 if not row["kept_for"] and not is_in_lineage(survey.record, snapshot.position):
                     row["is_abandoned"] = True
         return sorted(rows.values(), key=lambda row: -row["taken_at"])

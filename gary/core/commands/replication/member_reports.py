@@ -82,6 +82,7 @@ class MemberReport:
     - ``written_bytes_per_day`` and ``slow_sync_ms``: see ``DiskLoad``.
     - ``without_mounts``: its slots that ask for replication, and whose containers mount no data.
     - ``is_deposed``: see ``Voter``. ``is_copying``: it is the home, and its ``ReplacedData`` does not last yet.
+    - ``job_starts``: those of ``SavedGroup``, by job.
     """
 
     record: Record
@@ -118,6 +119,7 @@ class MemberReport:
     is_behind: bool = False
     lacks_only_space: bool = False
     is_copying: bool = False
+    job_starts: dict[str, list[float]] = field(default_factory=dict)
 
     @property
     def newest(self) -> ListedSnapshot | None:
@@ -144,7 +146,7 @@ def decode(fields: object) -> MemberReport:
 def own_report(group: Group) -> MemberReport:
     local, is_home = group.local, group.local.voter.is_home
     is_running, failing = _health(group)
-    contents = local.store.contents or StoreContents("")
+    contents, starts = local.store.contents or StoreContents(""), local.saved.job_starts
     return MemberReport(
         local.record,
         _snapshots(group),
@@ -180,6 +182,7 @@ def own_report(group: Group) -> MemberReport:
         without_mounts=_without_mounts(group) if is_home else [],
         is_deposed=local.voter.is_deposed,
         is_copying=is_home and not group.home.replaced.is_lasting,
+        job_starts={job: [at_s for name, at_s in starts if name == job] for job, _ in starts},
     )
 
 

@@ -5,7 +5,6 @@ Any member finds a snapshot by its ID, and forwards the command to the node that
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from gary.core.commands.command import Command
@@ -13,12 +12,13 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.peers import forward
 from gary.core.commands.preconditions import check_not_expelled
 from gary.core.commands.replication.group_json import GroupJson
-from gary.core.commands.replication.member_reports import RESTORE, ListedSnapshot, operation_id
+from gary.core.commands.replication.member_reports import RESTORE, operation_id
 from gary.core.commands.replication.promotion_plan import needs_force
 from gary.core.commands.replication.survey import (
     STATUS_HINT,
     Survey,
     active_survey,
+    hosts_of,
     local_group,
     survey_held,
     surveys_named,
@@ -33,7 +33,6 @@ from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId
 from gary.model.promotion_hints import promotion_hint
 from gary.protocol import operations as ops
-from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
     from gary.core.replication.group import Group
@@ -71,7 +70,7 @@ async def restore(here: CommandedNode, command: Command, deployment: Deployment)
     check_not_expelled(here)
     surveys = await survey_held(here, deployment)
     survey, json = active_survey(surveys, deployment.name, name), GroupJson(here, deployment)
-    home, hosts = survey.record.home, _hosts_of(deployment, [survey], id)[1]
+    home, hosts = survey.record.home, hosts_of(deployment.name, [survey], id)[1]
     if survey.home is None:
         promote = promotion_hint(
             f"{deployment.name}/{survey.name}", needs_force=needs_force(here, deployment.state, survey)
@@ -93,7 +92,7 @@ async def remove(here: CommandedNode, command: Command, deployment: Deployment) 
     name, id = command["slot"], command["id"]
     check_not_expelled(here)
     surveys = await survey_held(here, deployment)
-    survey, hosts = _hosts_of(deployment, surveys_named(surveys, deployment.name, name), id)
+    survey, hosts = hosts_of(deployment.name, surveys_named(surveys, deployment.name, name), id)
     keepers, json = [node for node in hosts if hosts[node].kept_for], GroupJson(here, deployment)
     if not keepers:
         message = f"cannot remove snapshot {id}: it is part of the history"
@@ -143,19 +142,6 @@ def _history_host(survey: Survey) -> NodeId:
     if survey.home is not None:
         return survey.record.home
     return next((node for node, _ in survey.copies() if survey.is_active), "")
-
-
-def _hosts_of(
-    deployment: Deployment, surveys: Sequence[Survey], id: str
-) -> tuple[Survey, dict[NodeId, ListedSnapshot]]:
-    """Return the group of the snapshot ``id``, and the reachable members that have it. Raises ``CommandError``."""
-    for survey in surveys:
-        if hosts := {
-            node: s for node, report in sorted(survey.reports.items()) for s in report.snapshots if s.id == id
-        }:
-            return survey, hosts
-    listing = shell_command("gary snapshots {}/{}", deployment.name, surveys[0].name)
-    raise CommandError(ErrorCode.NOT_FOUND, f"no such snapshot {id!r}", f"'{listing}' lists the snapshots")
 
 
 def _position(command: Command) -> Position:

@@ -68,6 +68,11 @@ class Survey:
             return self.home is not None and (self.home.is_serving or self.home.may_home_serve)
         return any(each.may_home_serve and each.record.home == self.record.home for each in self.reports.values())
 
+    @property
+    def job_starts(self) -> list[tuple[str, float]]:
+        """The name and the Unix time of the last jobs that have started on the reachable members."""
+        return [(job, s) for each in self.reports.values() for job, times in each.job_starts.items() for s in times]
+
     def copies(self) -> list[tuple[NodeId, ListedSnapshot]]:
         """Return each reachable member's newest snapshot, the newest first."""
         found = [(node, report.newest) for node, report in sorted(self.reports.items()) if report.newest is not None]
@@ -180,6 +185,21 @@ def ending_survey(state: State, surveys: Sequence[Survey], name: str) -> Survey 
         message = f"cannot promote {name}: since the last deploy, a service also needs data that is not in this copy"
         raise CommandError(ErrorCode.CONFLICT, message, shell_command("first run: gary rollback {}", state.name))
     return found
+
+
+def hosts_of(application: str, surveys: Sequence[Survey], id: str) -> tuple[Survey, dict[NodeId, ListedSnapshot]]:
+    """Return the group of the snapshot ``id``, and the reachable members that have it. Raises ``CommandError``."""
+    for each in surveys:
+        if hosts := {node: s for node, report in sorted(each.reports.items()) for s in report.snapshots if s.id == id}:
+            return each, hosts
+    listing = shell_command("gary snapshots {}/{}", application, surveys[0].name if surveys else "SERVICE")
+    raise CommandError(ErrorCode.NOT_FOUND, f"no such snapshot {id!r}", f"'{listing}' lists the snapshots")
+
+
+def readers_of(application: str, surveys: Sequence[Survey], id: str) -> list[NodeId]:
+    """Return the members from which to read the snapshot ``id``: those on which it is intact, if there are any."""
+    found, hosts = hosts_of(application, surveys, id)
+    return [n for n, each in hosts.items() if not (each.is_damaged or found.reports[n].is_unreadable)] or list(hosts)
 
 
 def local_group(here: CommandedNode, command: Command, deployment: Deployment) -> Group:

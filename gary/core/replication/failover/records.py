@@ -85,6 +85,7 @@ class SavedGroup:
     ``sources``: the volumes and paths in its live data, if they are known. They outlive the document.
     ``restarting_at_s``: the Unix time of the note ``was_down``, unless the agent was known to stay down.
     ``owned``: see ``ExportData``. It grows with each spec that this node sees, and is None from Gary 0.14.
+    ``job_starts``: the name and the Unix time of the last jobs that have started on this node.
     """
 
     store: Store
@@ -99,6 +100,7 @@ class SavedGroup:
     restarting_at_s: float | None = None
     owned: tuple[str, ...] | None = ()
     versions: SlotVersions = ()
+    job_starts: tuple[tuple[str, float], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -268,7 +270,7 @@ def decode_entry(author: str, fields: object) -> GroupEntry:
 
 def encode_saved(saved: SavedGroup) -> list[object]:
     voter, store = saved.voter, saved.store
-    later = saved.job_terms, saved.sources, saved.restarting_at_s, saved.owned, saved.versions
+    later = saved.job_terms, saved.sources, saved.restarting_at_s, saved.owned, saved.versions, saved.job_starts
     return [
         [store.application, store.name, saved.slots],
         [voter.node, voter.term, voter.attempt, voter.grantee, encode_record(voter.record), voter.live, voter.was_down],
@@ -290,7 +292,8 @@ def decode_saved(deployment: DeploymentId, group: str, fields: object) -> SavedG
             job_terms = tuple(map(_job_term, _list(later[0]))) if later else ()
             store, start = Store(deployment, application, group, name), _optional_position(start_from)
             rest = is_fenced, has_store, job_terms, _sources(later[1:]), _time(later[2:]), _sources(later[3:])
-            return SavedGroup(store, voter, _slots(slots), LiveStage(stage), start, *rest, _versions(later[4:]) or ())
+            last = _versions(later[4:]) or (), tuple(map(_job_start, _list(later[5]))) if later[5:] else ()
+            return SavedGroup(store, voter, _slots(slots), LiveStage(stage), start, *rest, *last)
     raise ValueError("invalid state of a replicated group")
 
 
@@ -388,6 +391,13 @@ def _job_term(fields: object) -> tuple[str, Term]:
         case [str(run), term]:
             return run, _term(term)
     raise ValueError("invalid term of a job")
+
+
+def _job_start(fields: object) -> tuple[str, float]:
+    match fields:
+        case [str(name), float(at_s), *_] if math.isfinite(at_s):
+            return name, at_s
+    raise ValueError("invalid start of a job")
 
 
 def _scrub(fields: object) -> ScrubReport | None:

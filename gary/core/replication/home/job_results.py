@@ -17,13 +17,14 @@ from gary.core.deployments.containers.restart_backoff import run_id
 from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.node_interface import UncopiedResult
 from gary.core.deployments.replication.replicated_groups import is_replicating
+from gary.core.deployments.updates.choose_settings import is_job
 from gary.core.io.snapshot_requests import TakeSnapshot
 from gary.core.replication.failover.protocol import Term
 from gary.core.replication.failover.records import Kind, Report
 from gary.core.replication.home.flushes import Flush
 from gary.core.replication.home.home import Home
 from gary.core.replication.participant import Participant
-from gary.model.identity import NodeId, Slot
+from gary.model.identity import NodeId, Slot, is_one_off, service_of
 from gary.model.reasons import NOT_COPIED, ReasonCode
 from gary.runtime.base import Container, ContainerState
 
@@ -34,6 +35,9 @@ SILENCE_S = 45.0
 It outlasts a failover."""
 PATIENCE_S = 30.0
 """A flush is stalled when no holder could copy for this long. A home that is cut off loses its lease earlier."""
+STARTS_PER_JOB, STARTS_MAX = 2, 8
+"""How many starts a node remembers. The snapshots from before them take at most half of the history."""
+_DAY_S = 86_400
 _ANSWERS = (Kind.REPLY, Kind.STALLED, Kind.FLUSHED, Kind.LOST)
 
 
@@ -95,7 +99,8 @@ class JobResults:
         since = dict(group.saved.job_terms).get(run)
         if since is None and (group.record.home in cluster.alive or group.record.home in cluster.awaited):
             since = group.record.term
-            group.save(replace(group.saved, job_terms=(*group.saved.job_terms, (run, since))))
+            terms = *group.saved.job_terms, (run, since)
+            group.save(replace(group.saved, job_terms=terms, job_starts=self._starts_with(container)))
         if since is None or container.state is not ContainerState.EXITED or container.exit_code != 0:
             return None
         if run not in self._requests:
@@ -115,6 +120,18 @@ class JobResults:
             return UncopiedResult(reason, is_stalled=True)
         is_slow = request.heard_at >= max(request.began_at + PATIENCE_S, group.now - 2 * RESEND_S)
         return UncopiedResult(f"finished; copying the data of {name}", is_slow=is_slow)
+
+    def _starts_with(self, container: Container) -> tuple[tuple[str, float], ...]:
+        """Return ``job_starts`` with this run. A server without a restart policy is followed too, but is no job."""
+        group, slot, starts = self._group, container.labels.slot, self._group.saved.job_starts
+        spec, service, name = group.state.spec, group.state.service(slot), service_of(slot)
+        if not is_one_off(slot) and not (spec and service and is_job(spec, service)):
+            return starts
+        dropped = [start for start in starts if start[0] == name][: 1 - STARTS_PER_JOB]
+        now_s = float(group.here.clock.wall_s())
+        # A short job may have ended before the agent sees it. A runtime need not have the host's clock.
+        new = name, float(container.started_at_s) if 0 <= now_s - container.started_at_s < _DAY_S else now_s
+        return (*(start for start in starts if start not in dropped), new)[-STARTS_MAX:]
 
     def _is_replicated(self) -> bool:
         return self._group.spec is not None and is_replicating(self._group.state, self._group.id)

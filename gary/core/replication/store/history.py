@@ -10,7 +10,7 @@ for its data. The list keeps 32 terms. An older snapshot counts as diverged, whi
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from itertools import accumulate, pairwise
 
 from gary.core.replication.failover.protocol import Position, Record, descends
@@ -19,6 +19,8 @@ from gary.model.identity import NodeId
 
 HISTORY_MAX = 16
 """The most snapshots in a node's history, apart from those that it must keep."""
+JOB_MARGIN_S = 1.0
+"""A snapshot is dated a moment before it is taken, and a job by the clock of another host."""
 
 
 def last_of_each_line(snapshots: Sequence[Snapshot]) -> list[Snapshot]:
@@ -36,6 +38,22 @@ def last_of_each_line(snapshots: Sequence[Snapshot]) -> list[Snapshot]:
 def is_in_lineage(record: Record, position: Position) -> bool:
     """Whether the data of the record's home developed from the snapshot at ``position``."""
     return position.term == record.term or descends(Position(record.term), record.ancestors, position)
+
+
+def last_before(taken_s: Mapping[Position, float], record: Record, job_s: float) -> Position | None:
+    """Return the last snapshot of the present data that has no write of a job that started at ``job_s``."""
+    earlier = (each for each, at_s in taken_s.items() if at_s + JOB_MARGIN_S <= job_s and is_in_lineage(record, each))
+    return max(earlier, default=None)
+
+
+def before_new_homes(positions: Collection[Position], record: Record) -> dict[Position, NodeId]:
+    """Return the last snapshot that is left of each former home, with the node that has continued its data."""
+    return {
+        max(own): later.term.candidate
+        for end, later in pairwise((*record.ancestors, Position(record.term)))
+        if end.term.candidate != later.term.candidate
+        if (own := [each for each in positions if descends(end, (), each)])
+    }
 
 
 def sources_at(snapshots: Sequence[Snapshot], position: Position) -> tuple[str, ...] | None:
@@ -71,11 +89,16 @@ def replaced(snapshots: Sequence[Snapshot], node: NodeId, is_damaged: Callable[[
 
 
 def surplus(
-    snapshots: Sequence[Snapshot], node: NodeId, needed: Collection[Position], limit_bytes: int
+    snapshots: Sequence[Snapshot],
+    node: NodeId,
+    needed: Collection[Position],
+    limit_bytes: int,
+    preferred: Collection[Position | None] = (),
 ) -> list[Snapshot]:
     """Return the snapshots to delete so that the history fits ``limit_bytes``. ``snapshots`` is sorted by position.
 
-    ``needed``: the snapshots that transfers and backups use. Older snapshots are spaced further apart.
+    ``needed``: the snapshots that transfers and backups use. Older snapshots are spaced further apart, except that
+    the ``preferred`` ones are deleted only for their size.
     """
     last = last_of_each_line(snapshots)
     history = [s for s in snapshots if s not in last and s.kept_on != node and s.position not in needed]
@@ -84,7 +107,7 @@ def surplus(
         if not limit_bytes or _occupied_bytes([*history, snapshots[-1]]) > limit_bytes:
             doomed.append(history.pop(0))
         elif len(history) > HISTORY_MAX:
-            doomed.append(history.pop(_most_redundant([*history, snapshots[-1]])))
+            doomed.append(history.pop(_most_redundant([*history, snapshots[-1]], preferred)))
         else:
             break
     return doomed
@@ -110,11 +133,13 @@ def _interval_s(earlier: Snapshot, later: Snapshot) -> float:
     return max(0.0, later.taken_s - earlier.taken_s)
 
 
-def _most_redundant(snapshots: Sequence[Snapshot]) -> int:
+def _most_redundant(snapshots: Sequence[Snapshot], preferred: Collection[Position | None]) -> int:
     """Return the index of the inner snapshot whose removal leaves the smallest gap for its age."""
     ages = ages_s(snapshots)
 
     def gap(index: int) -> float:
+        if snapshots[index].position in preferred:
+            return math.inf
         return (ages[index - 1] - ages[index + 1]) / ages[index] if ages[index] > 0 else -math.inf
 
     return min(range(1, len(snapshots) - 1), key=gap)

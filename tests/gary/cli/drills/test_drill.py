@@ -33,6 +33,14 @@ def test_the_backup_id_is_optional(agent: AgentDouble, commands: PreparedCommand
     assert commands.given[-1][1]["backup"] == backup
 
 
+def test_a_snapshot_is_named_with_its_generation(agent: AgentDouble, commands: PreparedCommands) -> None:
+    commands.answers = {"drill_snapshot": [{**PASSED, "source": "snapshot", "snapshot": "9c41e07b", "generation": 3}]}
+    assert "from snapshot 9c41e07b, with generation 3" in gary(agent, "drill", "shop", "--snapshot", "9c41e07b").output
+    assert commands.given[-1][1]["id"] == "9c41e07b"
+    for options in (("--snapshot", ""), ("--snapshot", "9c41e07b", "--backup")):
+        assert gary(agent, "drill", "shop", *options).exit_code == 2
+
+
 def test_a_check_runs_in_a_shell_unless_it_is_a_json_array(agent: AgentDouble, commands: PreparedCommands) -> None:
     commands.answers = {"drill": [PASSED]}
     gary(agent, "drill", "shop", "--check", "db=[ a = a ]", "--check", 'db/2=["count"]')

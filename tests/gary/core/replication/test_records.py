@@ -81,6 +81,7 @@ def test_a_voter_remembers_everything_after_a_restart(voter: Voter, stage: LiveS
         (("run", voter.term),),
         restarting_at_s=1.5,
         owned=("/srv/data",),
+        job_starts=(("migrate", 2.5),),
     )
 
     assert records.decode_saved("deployment", "group", _as_json(records.encode_saved(saved))) == saved

@@ -7,7 +7,7 @@ from gary.core.commands.backup_choice import backup_settings
 from gary.core.commands.drills.data.capacity import measure_memory
 from gary.core.commands.drills.data.sources import backup_advice
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.commands.replication.survey import STATUS_HINT, survey_held
+from gary.core.commands.replication.survey import STATUS_HINT, readers_of, survey_held
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.assignment import live_members
@@ -22,13 +22,13 @@ from gary.spec.repositories import Backend, backend_of
 _ON_EVERY_HOST = {"/etc/localtime", "/etc/timezone"}
 
 
-async def candidates(here: CommandedNode, original: Deployment, *, from_backup: bool) -> list[NodeId]:
+async def candidates(here: CommandedNode, original: Deployment, snapshot: str, *, from_backup: bool) -> list[NodeId]:
     """Return the members that suit a drill best, at least one. Raises ``CommandError``.
 
     In order of importance, a member has copies of the most groups, is known to have the host paths that the services
     read, has the memory, and serves the least data.
     """
-    copies = await able_hosts(here, original, from_backup=from_backup)
+    copies = await able_hosts(here, original, snapshot, from_backup=from_backup)
     memory, state = await measure_memory(here, original), original.state
     needed_bytes = memory.needed_bytes(state.services.values())
     ranks = {
@@ -43,9 +43,11 @@ async def candidates(here: CommandedNode, original: Deployment, *, from_backup: 
     return [node for node, rank in ranks.items() if rank == min(ranks.values())]
 
 
-async def able_hosts(here: CommandedNode, original: Deployment, *, from_backup: bool) -> dict[NodeId, int]:
+async def able_hosts(
+    here: CommandedNode, original: Deployment, snapshot: str = "", *, from_backup: bool
+) -> dict[NodeId, int]:
     """Return the members that can run a drill, at least one, with their numbers of copies. Raises ``CommandError``."""
-    copies = dict.fromkeys(_readers(original), 0) if from_backup else await _count_copies(here, original)
+    copies = dict.fromkeys(_readers(original), 0) if from_backup else await _count_copies(here, original, snapshot)
     obstacles = {node: _obstacle(here, original.state, node) for node in sorted(copies)}
     if all(obstacles.values()):
         reasons = "; ".join(f"{here.cluster.display_name(node)} {reason}" for node, reason in obstacles.items())
@@ -69,13 +71,15 @@ def _readers(original: Deployment) -> list[NodeId]:
     return list(live_members(original.state, original.view()))
 
 
-async def _count_copies(here: CommandedNode, original: Deployment) -> dict[NodeId, int]:
-    """Return the members that have an intact snapshot, each with the number of such groups."""
+async def _count_copies(here: CommandedNode, original: Deployment, snapshot: str) -> dict[NodeId, int]:
+    """Return the members that have ``snapshot``, or else any intact one, each with its number of copies."""
     groups = [group for group in await survey_held(here, original) if group.spec is not None]
     if not groups:
         message = f"cannot drill {original.name} from a copy: it has no replicated data"
         raise CommandError(ErrorCode.CONFLICT, message, backup_advice(original.state))
     nodes = [node for each in groups if each.is_active for node, _ in each.copies() if node in each.record.nodes]
+    if snapshot:
+        return {node: nodes.count(node) for node in readers_of(original.name, groups, snapshot)}
     if not nodes:
         message = f"cannot drill {original.name}: no reachable host has an intact copy of {groups[0].name}"
         raise CommandError(ErrorCode.CONFLICT, message, STATUS_HINT)

@@ -1,4 +1,4 @@
-"""Turn a backup, or this host's newest snapshots, into the restore of a drill's instance.
+"""Turn a backup, or this host's snapshots, into the restore of a drill's instance.
 
 The instance's spec has the parts under its own names. Only the ``DrillSource`` knows where they come from. It is kept
 in memory, so the instance stores nothing that leads to the original's repository or stores.
@@ -7,7 +7,7 @@ in memory, so the instance stores nothing that leads to the original's repositor
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -19,9 +19,10 @@ from gary.core.backups.node_interface import POLL_S
 from gary.core.backups.planning import data_of, plan_parts
 from gary.core.commands.backup_choice import backup_settings, describe_backup, read_backup
 from gary.core.commands.command import failing_as
+from gary.core.commands.drills.data.past_generations import state_at
 from gary.core.commands.drills.data.renaming import renamed_mount, renamed_parts
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.commands.replication.survey import STATUS_HINT
+from gary.core.commands.replication.survey import STATUS_HINT, hosts_of, survey_held
 from gary.core.deployments.backups import restores
 from gary.core.deployments.backups.backup_history import backup_of
 from gary.core.deployments.deployment import Deployment
@@ -37,6 +38,7 @@ from gary.core.images.io_requests import Fetch, Find
 from gary.core.io.backup_requests import Access, RestoreContent, RestoreData
 from gary.core.io.data_requests import DataOwner, FindData
 from gary.core.io.drill_requests import CopyFromSnapshots
+from gary.core.replication.failover.protocol import Position
 from gary.core.replication.failover.records import name_of, short_id
 from gary.core.tasks import TaskFailed
 from gary.model.errors import CommandError, ErrorCode
@@ -72,6 +74,7 @@ class DrillSource:
 
     - ``spec``, ``hostnames`` and ``parts`` belong to the data, and use the original's names.
     - ``id``: that of the backup, or those of the snapshots. ``age_s``: for how long the data may have missed writes.
+    - ``generation``: the number of ``spec``, if the data is that of a chosen snapshot.
     - ``left_out``: a sentence about each service's data that is lacking. ``notes``: about harmless omissions.
     """
 
@@ -81,7 +84,8 @@ class DrillSource:
             raise CommandError(ErrorCode.NOT_FOUND, f"{original.name} was removed")
         self.instance = instance
         self.job = Job(here)
-        self.spec = started(replace(state.spec, restore=None), set(map(service_of, stopped_slots_with_data(state))))
+        self.spec = _startable(state)
+        self.generation: int | None = None
         self.hostnames = {slot: record.name for slot, record in state.hostnames.items()}
         self.parts: list[BackupPart] = []
         self.id, self.age_s = "", 0.0
@@ -94,7 +98,8 @@ class DrillSource:
         self._backup: Backup | None = None
         self._content = ""
         self._snapshots: dict[Slot, HeldSnapshot] = {}
-        self._groups: list[Group] = []
+        self._held: dict[Group, Position] = {}
+        self._holds = ExitStack()
         self._isolated: Isolated | None = None
         self._origins: dict[BackupPart, BackupPart] = {}
         """For each part of the instance's restore, the one in ``parts``."""
@@ -125,18 +130,23 @@ class DrillSource:
         self.id, self.age_s = chosen.name.id, describe_backup(here, chosen)["age_s"]
         self.notes = [f"the backup lacks {line}" for line in manifest.left_out]
 
-    async def choose_copy(self) -> None:
-        """Use this host's newest snapshot of each replicated group."""
+    async def choose_copy(self, wanted: str = "") -> None:
+        """Use the snapshot with the ID ``wanted``, if any, and this host's newest snapshot of each other group."""
         here, original, ids = self._node, self._original, []
         self.job.step = "measuring the copy"
+        state = await self._choose_snapshot(wanted) if wanted else original.state
         for group in here.replicator.groups(original.id).values():
             local = group.local
-            if local.spec is not None and (newest := local.store.newest) and here.node in local.record.nodes:
-                group.keep_for_drill(newest)
-                self._groups.append(group)
-                self._snapshots |= dict.fromkeys(local.data_slots, HeldSnapshot(local.saved.store, name_of(newest)))
-                self.age_s = max(self.age_s, round(local.store.age_s(newest), 1))
-                ids.append(short_id(newest))
+            is_chosen = any(slot in other.local.data_slots for other in self._held for slot in local.data_slots)
+            if not is_chosen and local.spec and here.node in local.record.nodes and (newest := local.store.newest):
+                self._hold(group, newest)
+                if wanted:
+                    self.notes.append(f"{local.saved.store.name} is in another group, and starts from its newest copy")
+        for group, position in self._held.items():
+            local = group.local
+            self._snapshots |= dict.fromkeys(local.data_slots, HeldSnapshot(local.saved.store, name_of(position)))
+            self.age_s = max(self.age_s, round(local.store.age_s(position), 1))
+            ids.append(short_id(position))
         self.id = ", ".join(ids)
         failure = f"cannot read the copy of {original.name} on {here.settings.name}: "
         with failing_as(ErrorCode.UNAVAILABLE, failure, STATUS_HINT):
@@ -144,13 +154,33 @@ class DrillSource:
                 raise TaskFailed("it has no intact snapshot")
             for snapshot, id in zip(dict.fromkeys(self._snapshots.values()), ids, strict=True):
                 slots = [slot for slot, held in self._snapshots.items() if held == snapshot]
-                data = await find_data(here, original, slots, snapshot)
+                slots = [slot for slot in slots if state.service(slot)]
+                data = await find_data(here, original, slots, snapshot, state)
                 self.parts += [
                     replace(each.part, snapshot=id, size_bytes=each.data.size_bytes, files=each.data.files)
-                    for each in plan_parts(original.state, slots, slots, data, snapshot)
+                    for each in plan_parts(state, slots, slots, data, snapshot)
                     if each.part.slots
                 ]
         self._name_uncopied()
+
+    async def _choose_snapshot(self, id: str) -> State:
+        """Hold the snapshot, take the spec of its time, and return the state with that spec."""
+        here, original = self._node, self._original
+        survey, hosts = hosts_of(original.name, await survey_held(here, original), id)
+        group = here.replicator.groups(original.id).get(survey.id)
+        if group is None or (snapshot := group.local.store.find(next(iter(hosts.values())).position)) is None:
+            raise CommandError(ErrorCode.NOT_FOUND, f"{here.settings.name} no longer has snapshot {id}", "try again")
+        self._hold(group, snapshot.position)
+        state, is_exact = state_at(original.state, snapshot, survey.job_starts)
+        assert state.effective is not None
+        self.spec, self.generation = _startable(state), original.state.number(state.effective)
+        if not is_exact:
+            self.notes.append(f"the generation of that time is no longer kept, so the drill runs {self.generation}")
+        return state
+
+    def _hold(self, group: Group, position: Position) -> None:
+        self._held[group] = position
+        self._holds.enter_context(group.reading(position))
 
     def _name_uncopied(self) -> None:
         state = self._original.state
@@ -194,10 +224,8 @@ class DrillSource:
                 await here.tasks.io(Fetch(self.instance, content))
 
     def release_snapshots(self) -> None:
-        for group in self._groups:
-            group.keep_for_drill(None)
-        self._groups = []
-        self._node.replicator.look_soon(self._original.id)
+        self._holds.close()
+        self._held = {}
 
     # The ``PartSource`` interface
 
@@ -219,13 +247,19 @@ class DrillSource:
         copying = job.tasks.io(CopyFromSnapshots(job.id, sources))
         while not copying.is_done:
             # A store that is short of space deletes the snapshot, and gets the space only when the reader has ended.
-            if not all(group.local.store.find(group.drilled) for group in self._groups):
+            if not all(group.local.store.find(position) for group, position in self._held.items()):
                 raise TaskFailed("the snapshot was deleted, because its store needs the space or was given up")
             await job.tasks.sleep(POLL_S)
         await copying
         self._unfilled.difference_update(parts)
         if not self._unfilled:
             self.release_snapshots()
+
+
+def _startable(state: State) -> Spec:
+    assert state.spec is not None
+    spec = replace(state.spec, restore=None, new_directories=())
+    return started(spec, {*map(service_of, stopped_slots_with_data(state))})
 
 
 def slots_with_data(deployment: Deployment) -> dict[Slot, NodeId]:
@@ -240,10 +274,15 @@ def slots_with_data(deployment: Deployment) -> dict[Slot, NodeId]:
 
 
 async def find_data(
-    here: CommandedNode, deployment: Deployment, slots: Sequence[Slot], snapshot: HeldSnapshot | None = None
+    here: CommandedNode,
+    deployment: Deployment,
+    slots: Sequence[Slot],
+    snapshot: HeldSnapshot | None = None,
+    state: State | None = None,
 ) -> tuple[FoundData, ...]:
-    owner = DataOwner(deployment.id, deployment.name, here.node, services_of(deployment.state, slots))
-    mounts = data_mounts(deployment.state, slots)
+    state = state or deployment.state
+    owner = DataOwner(deployment.id, deployment.name, here.node, services_of(state, slots))
+    mounts = data_mounts(state, slots)
     return await here.tasks.io(FindData(owner, mounts, may_be_shared=True, snapshot=snapshot))
 
 

@@ -1,0 +1,99 @@
+"""The listing marks the snapshots from before an event, and a drill starts from one as the application was then."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from gary.model.errors import CommandError, ErrorCode
+from gary.protocol import operations as ops
+from gary.runtime.memory import Behaviour
+from gary.spec import Partition, RestartCondition, RestartPolicy, Service, Spec
+from gary.spec.replication import Replicate
+from simulations.content.host_data import Contents
+from tests.simulations.backups.test_backups import DB, shop
+from tests.simulations.backups.test_replicated_backups import ReplicatedSite
+from tests.simulations.replicated import live_data, snapshots
+from tests.simulations.support import settled
+
+pytestmark = pytest.mark.long
+
+WITH_HISTORY = replace(DB, replicate=Replicate(every_s=2.0))
+MIGRATION = Service("migrate", image="job", is_job=True, restart=RestartPolicy(RestartCondition.NONE))
+
+
+class Past(ReplicatedSite):
+    def __init__(self, spec: Spec, hosts: int = 2) -> None:
+        super().__init__(spec, hosts=hosts, has_private_networks=True)
+        self.home = self.asked = self.host("db/1")
+        self.cluster.run(12.0)
+
+    def marked(self, field: str) -> list[Any]:
+        rows = self.cluster.answer(self.asked, "snapshots", {"app": "shop", "slot": "db"})["snapshots"]
+        return [row for row in rows if row[field]]
+
+    def drill(self, id: str) -> Any:
+        self.starts.clear()
+        operator = self.cluster.operator(self.asked, wait_s=300.0)
+        *_, report = operator.command(ops.DRILL_SNAPSHOT, {"app": "shop", "id": id})
+        assert (report["failures"], report["source"], report["snapshot"]) == ([], "snapshot", id)
+        groups = (
+            host.agent.here.replicator.groups(id) for host in self.cluster.live() for id in host.agent.deployments
+        )
+        assert not any(group.being_read for each in groups for group in each.values())
+        return report
+
+
+def last_write_s(contents: Contents) -> float:
+    return contents[-1].until_s
+
+
+def test_a_drill_from_before_a_migration_has_none_of_its_writes_and_does_not_repeat_it() -> None:
+    it = Past(shop(WITH_HISTORY))
+    for host in it.cluster.hosts:
+        host.engine.behave("job", Behaviour(ends_after_s=3.0, exit_code=0))
+    it.cluster.deploy(it.home, shop(WITH_HISTORY, MIGRATION))
+    it.until(lambda: ("migrate/1", ()) in it.starts)
+    migrated_s = it.cluster.clock.now
+    it.cluster.run(150.0)  # The history is thinned many times.
+    (row,) = it.marked("before_jobs")
+    assert row["before_jobs"] == ["migrate"]
+    assert it.drill(row["id"])["generation"] == 1
+    assert [slot for slot, _ in it.starts] == ["db/1"]
+    assert migrated_s - 4.0 < last_write_s(it.first_start()) < migrated_s
+    assert "drills" not in it.status()
+    assert it.drill(it.marked("id")[0]["id"])["generation"] == 2
+    with pytest.raises(CommandError, match="no such snapshot") as raised:
+        it.drill("00000000")
+    assert raised.value.code is ErrorCode.NOT_FOUND
+
+
+def test_a_drill_from_before_an_update_runs_the_old_version_until_that_is_no_longer_kept() -> None:
+    it = Past(shop(WITH_HISTORY), hosts=1)
+    settled(it.cluster, shop(replace(WITH_HISTORY, image="db:2")))
+    it.cluster.run(5.0)
+    (row,) = it.marked("before_update_of")
+    assert it.drill(row["id"])["generation"] == 1
+    for number in range(4):
+        settled(it.cluster, shop(replace(WITH_HISTORY, image="db:2"), Service("web", image=f"web:{number}")))
+    assert "the generation of that time is no longer kept, so the drill runs 3" in it.drill(row["id"])["not_checked"]
+
+
+def test_a_drill_has_the_writes_that_a_failover_left_behind() -> None:
+    it = Past(shop(replace(WITH_HISTORY, partition=Partition.FAILOVER)), hosts=3)
+    it.cluster.run(0.9)
+    it.cluster.kill(it.home)
+    it.until(lambda: any(map(live_data, it.cluster.live())), 60.0)
+    it.cluster.start(it.home)
+    it.cluster.run(30.0)
+    it.asked = it.host("db/1")
+    (kept,), (common,) = it.marked("kept_for"), it.marked("before_new_home")
+    assert (kept["hosts"], common["before_new_home"]) == ([it.home.name], it.asked.name)
+    assert it.drill(kept["id"])["node_name"] == it.home.name
+    left_behind = it.first_start()
+    assert left_behind in snapshots(it.home).values()
+    it.drill(common["id"])
+    assert it.first_start() == live_data(it.asked)[:1]
+    assert last_write_s(it.first_start()) < last_write_s(left_behind)
