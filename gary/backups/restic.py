@@ -10,11 +10,13 @@ import json
 import logging
 import os
 import re
+import subprocess
 import tempfile
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from contextlib import ExitStack, suppress
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
 from datetime import datetime
+from io import BufferedReader
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
@@ -92,6 +94,7 @@ class Restic:
         self._directory = directory
         self._owners = owners
         self._unlocking = asyncio.Lock()
+        self._printing: subprocess.Popen[bytes] | None = None
         self._programs = ("restic", "ssh") if repository.backend is Backend.SFTP else ("restic",)
         require(self._programs)
         for name, value in repository.variables:
@@ -99,6 +102,34 @@ class Restic:
                 (work / _FILES[name]).touch(0o600)
                 (work / _FILES[name]).write_text(value.strip() + "\n")
         (work / "passwd").write_text("root:x:0:0::/scratch:/bin/sh\n")  # ssh refuses to run for an unknown user.
+
+    def __reduce__(self) -> tuple[type[Restic], tuple[object, ...]]:
+        """The transfer worker gets an instance of its own, for ``output``."""
+        return Restic, (self._repository, self._work, self._directory, self._owners)
+
+    @contextmanager
+    def output(self, *arguments: str) -> Iterator[BufferedReader]:
+        """Run a command that takes no lock, and yield its output. Blocks. Its status counts if all of that was read."""
+        with ExitStack() as opened:
+            errors, log = (opened.enter_context(tempfile.NamedTemporaryFile(dir=self._work)) for _ in range(2))
+            bind = Bind(opened.enter_context(paths.opened(Path(log.name))), _SSH_LOG, is_writable=True)
+            sandbox = self._sandbox(opened, (bind,), new_hostname())
+            command = sandbox.command("restic", *self._options(), *arguments)
+            pipes: dict[str, Any] = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": errors}
+            process = self._printing = opened.enter_context(subprocess.Popen(command, **(pipes | sandbox.options)))
+            opened.callback(kill, process)
+            assert isinstance(process.stdout, BufferedReader)
+            try:
+                yield process.stdout
+            finally:
+                if not process.stdout.peek(1) and process.wait():
+                    lines = (line for file in (errors, log) for line in Path(file.name).read_bytes().splitlines())
+                    self._check(_Result(process.returncode, b"", list(filter(None, map(_error_text, lines)))))
+
+    def interrupt(self) -> None:
+        """Kill the process of ``output``, from another thread."""
+        if self._printing is not None:
+            kill(self._printing)
 
     async def snapshots(self, tag: str) -> list[tuple[str, tuple[str, ...], int]]:
         """Return the ID, the tags and the Unix time of each snapshot that has ``tag``."""

@@ -25,6 +25,7 @@ from gary.daemon.uploads.mounts import Files
 from gary.runtime.base import ContainerRuntime
 
 if TYPE_CHECKING:
+    from gary.daemon.backups.saved_files import HostSavedFiles
     from gary.daemon.containers.projects import HostProjects
     from gary.daemon.drills.drill_data import DrillData
     from gary.daemon.networks.served_certificates import ServedCertificates
@@ -142,6 +143,8 @@ HANDLERS: Final[Mapping[str, str]] = {
     "RunCheck": "data.backups.run_check",
     "MeasureJob": "data.backups.measure_job",
     "EndJob": "data.backups.end_job",
+    "OfferSnapshotFiles": "saved_files.of_snapshot",
+    "OfferBackupFiles": "saved_files.of_backup",
     # Drills
     "InspectDrillDisk": "drills.inspect",
     "CopyFromSnapshots": "drills.copy",
@@ -199,6 +202,12 @@ class IoHandlers:
         from gary.daemon.drills.drill_data import DrillData
 
         return DrillData(self.data)
+
+    @cached_property
+    def saved_files(self) -> HostSavedFiles:
+        from gary.daemon.backups.saved_files import HostSavedFiles
+
+        return HostSavedFiles(self.data, self.content)
 
     @cached_property
     def projects(self) -> HostProjects:

@@ -570,6 +570,22 @@ _TICKET_HANDLERS = {
 CONTAINER_TICKET: Operation[containers.ContainerTicketReply] = Operation(
     "container_ticket", _TICKET_HANDLERS, f"{_POST}/streams", *_TICKET, traits=_NO_EVENT
 )
+_ROUTE_FILES, _SERVE_FILES = "containers.saved_files:SavedFiles.route", "containers.saved_files:SavedFiles.serve"
+SNAPSHOT_FILES: Operation[common.Empty, containers.SavedFilesItem] = Operation(
+    "snapshot_files",
+    {_DEPLOY: _ROUTE_FILES, _MEMBER: _SERVE_FILES},
+    f"{_POST}/snapshots/files",
+    *(_SLOT, _ID),
+    traits=_STREAMS | _NO_EVENT,
+)
+# A repository may also have the backups of another cluster, or of mounts that an admin has since taken away.
+BACKUP_FILES: Operation[common.Empty, containers.SavedFilesItem] = Operation(
+    "backup_files",
+    {_ADMIN: _ROUTE_FILES, _MEMBER: _SERVE_FILES},
+    f"{_POST}/backups/files",
+    *(_SLOT, Field("id", text(64), None)),
+    traits=_STREAMS | _NO_EVENT,
+)
 RUN: Operation[common.Empty, containers.RunItem] = Operation(
     "run",
     {_DEPLOY: "containers.one_offs:OneOffs.route", _MEMBER: "containers.one_offs:OneOffs.run"},

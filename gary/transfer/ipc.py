@@ -10,9 +10,12 @@ import pickle
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from gary.transfer.base import CONTAINER_KEY, Content, Source, StreamKind, Ticket
+
+if TYPE_CHECKING:
+    from gary.transfer.containers.saved_files import SavedTree
 
 LENGTH_BYTES = 4
 
@@ -64,11 +67,15 @@ class SnapshotOffer(NamedTuple):
 
 
 class ContainerOffer(NamedTuple):
-    """The container that a ticket is for, by its ID, and what the client may do with it."""
+    """The container that a ticket is for, by its ID, and what the client may do with it.
+
+    With ``saved``, the client reads those files instead of a container's.
+    """
 
     container: str
     kind: StreamKind
     is_privileged: bool
+    saved: Mapping[str, SavedTree] | None = None
     key: str = CONTAINER_KEY
 
 

@@ -30,9 +30,11 @@ from gary.core.io.backup_requests import (
     SaveDump,
     SaveManifest,
 )
+from gary.core.io.saved_file_requests import OfferBackupFiles, OfferedFiles, OfferSnapshotFiles
 from gary.runtime.base import Container, ContainerState
 from gary.spec.host_data import EMPTY, TREE
 from gary.spec.repositories import PASSWORD, Backend
+from gary.transfer.base import Ticket
 from simulations.clock import Clock
 from simulations.content.data_copies import SIZE_BYTES, STEP_S, Steps, users_of
 from simulations.content.host_data import TORN, Contents, Run, key_of
@@ -76,7 +78,7 @@ class BackupRepositories:
 
     ``creators`` lists the hosts that began to create one. ``loads`` has each dump that was loaded, with its host.
     ``check_output`` returns what a drill's check prints in a container. While ``firewall_error`` is set, no container
-    can be closed or opened.
+    can be closed or opened. ``offers`` has the paths of each valid ticket for ``gary cp``, by job.
     """
 
     def __init__(self, clock: Clock, registry: Registry) -> None:
@@ -85,6 +87,7 @@ class BackupRepositories:
         self.loads: list[tuple[str, Contents]] = []
         self.check_output: Callable[[Container], str] = lambda container: ""
         self.firewall_error = ""
+        self.offers: dict[str, tuple[str, ...]] = {}
         self._closed: dict[tuple[Host, int, str], tuple[ClosedContainer, ...]] = {}
         self._clock = clock
         self._registry = registry
@@ -105,6 +108,8 @@ class BackupRepositories:
             KeepClientsOut: self._keep_clients_out,
             RunCheck: self._run_check,
             MeasureJob: self._measure,
+            OfferSnapshotFiles: self._offer_snapshot,
+            OfferBackupFiles: self._offer_backup,
             EndJob: self._end,
         }
 
@@ -232,7 +237,20 @@ class BackupRepositories:
         yield 0.0
         return 0
 
+    def _offer_snapshot(self, host: Host, request: OfferSnapshotFiles) -> Steps[OfferedFiles]:
+        contents, deployment = host.data.contents_in(request.snapshot), request.snapshot.store.deployment
+        paths = (target for target, (mount, _) in request.mounts.items() if key_of(deployment, mount) in contents)
+        self.offers[request.job] = offered = tuple(paths)
+        yield STEP_S
+        return OfferedFiles(Ticket(1, "", request.job), offered)
+
+    def _offer_backup(self, host: Host, request: OfferBackupFiles) -> Steps[OfferedFiles]:
+        yield from self._use(host, request.access, 0.0)
+        self.offers[request.access.job] = tuple(request.places)
+        return OfferedFiles(Ticket(1, "", request.access.job), tuple(request.places))
+
     def _end(self, host: Host, request: EndJob) -> Steps[None]:
+        self.offers.pop(request.job, None)
         self._jobs.discard(request.job)
         yield 0.0
 

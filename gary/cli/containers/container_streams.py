@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
+from functools import partial
+from typing import TypeVar
 
 from gary.cli.application_names import applications_with_service
 from gary.cli.connection.client import Client
@@ -17,30 +18,30 @@ from gary.transfer.base import StreamKind
 from gary.transfer.containers.client import Target
 from gary.transfer.errors import TransferFailed
 
-if TYPE_CHECKING:
-    from gary.protocol.replies.containers import ContainerTicketReply
+T = TypeVar("T")
 
 
 def request_target(agent: Client, replica: str, kind: StreamKind, *, is_privileged: bool = False) -> Target:
-    """Get a ticket for ``replica``, which is ``APP/SERVICE[/INDEX]``. APP may be omitted if it is unambiguous."""
+    """Get a ticket for ``replica``."""
+    request = partial(agent.call, ops.CONTAINER_TICKET, kind=kind.value, privileged=is_privileged)
+    answer = for_replica(agent, replica, request)
+    return Target.of(agent.socket_path, answer, answer)
 
-    def request(app: str, *slot: str | None) -> ContainerTicketReply:
-        name = "/".join(filter(None, slot))
-        return agent.call(ops.CONTAINER_TICKET, app=app, slot=name, kind=kind.value, privileged=is_privileged)
 
+def for_replica(agent: Client, replica: str, request: Callable[..., T]) -> T:
+    """Call ``request`` with the ``app`` and ``slot`` of ``APP/SERVICE[/INDEX]``. An unambiguous APP may be omitted."""
     first, second, index = split_source(replica)
     try:
         if second is None:
             raise BadInput(f"invalid name {replica!r}: expected APP/SERVICE or APP/SERVICE/INDEX, such as shop/db")
-        answer = request(first.lower(), second, index)
+        return request(app=first.lower(), slot="/".join(filter(None, (second, index))))
     except (BadInput, CommandError) as error:
         if isinstance(error, CommandError) and error.code is not ErrorCode.NOT_FOUND:
             raise
         apps = applications_with_service(agent, normalized_name(first)) if index is None else []
         if len(apps) != 1:
             raise
-        answer = request(apps[0], normalized_name(first), second)
-    return Target.of(agent.socket_path, answer, answer)
+        return request(app=apps[0], slot="/".join(filter(None, (normalized_name(first), second))))
 
 
 @contextmanager

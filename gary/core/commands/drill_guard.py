@@ -17,7 +17,7 @@ from gary.spec.drills import Drill
 from gary.text.shell_commands import shell_command
 
 _REFUSED: dict[Operation, str] = {
-    **dict.fromkeys((ops.BACKUP, ops.BACKUPS, ops.READ_BACKUP, ops.RESTORE), "has no backups"),
+    **dict.fromkeys((ops.BACKUP, ops.BACKUPS, ops.BACKUP_FILES, ops.READ_BACKUP, ops.RESTORE), "has no backups"),
     **dict.fromkeys((ops.MOVE, ops.RELEASE), "stays on its host"),
     **dict.fromkeys((ops.GRANT, ops.GRANT_ROLE), "only the admins of that application can use it"),
 }

@@ -7,6 +7,7 @@ import os
 import posixpath
 import shutil
 from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from functools import partial, wraps
 from pathlib import Path
@@ -75,19 +76,20 @@ T = TypeVar("T")
 
 
 @dataclass(slots=True)
-class _Job:
+class HostJob:
     """``directory`` has the job's temporary files. ``repository`` is the path of a directory repository."""
 
     directory: Path
     restic: Restic | None = None
     repository: Path | None = None
     tasks: set[asyncio.Task[Any]] = field(default_factory=set)
+    at_end: AsyncExitStack = field(default_factory=AsyncExitStack)
     opening: asyncio.Lock = field(default_factory=asyncio.Lock)
     turns: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(PROCESSES_PER_JOB))
 
 
 def _in_job(
-    step: Callable[[BackupJobs, _Job, Restic, R], Awaitable[T]],
+    step: Callable[[BackupJobs, HostJob, Restic, R], Awaitable[T]],
 ) -> Callable[[BackupJobs, R], Awaitable[T | IoFailure]]:
     """Make ``step`` a handler that runs as a part of the request's job."""
 
@@ -112,14 +114,14 @@ class BackupJobs:
         self._root = config.state_dir.resolve() / "backups"
         self._lock_owners = config.state_dir.resolve() / "restic-locks"
         self._leftovers = list(self._root.glob("*"))
-        self._jobs: dict[str, _Job] = {}
+        self._jobs: dict[str, HostJob] = {}
         self._filter = ClientFilter(config.state_dir.resolve())
 
     @fails_with(DataError, TransferFailed, RuntimeFailure, OSError, describe=paths.describe)
-    async def run(self, access: Access, step: Callable[[_Job, Restic], Awaitable[T]]) -> T | IoFailure:
+    async def run(self, access: Access, step: Callable[[HostJob, Restic], Awaitable[T]]) -> T | IoFailure:
         """Run ``step`` until it or its job ends. The first step of a job opens the repository."""
 
-        async def execute(job: _Job) -> T:
+        async def execute(job: HostJob) -> T:
             async with job.opening:
                 restic = job.restic = job.restic or await self._open(job, access)
             return await step(job, restic)
@@ -131,16 +133,16 @@ class BackupJobs:
         command = ContainerCommand(self._engine_url, request.container, request.command)
         return await self.run_in_job(request.job, lambda job: command.check())
 
-    async def run_in_job(self, id: str, work: Callable[[_Job], Coroutine[Any, Any, T]]) -> T | IoFailure:
+    async def run_in_job(self, id: str, work: Callable[[HostJob], Coroutine[Any, Any, T]]) -> T | IoFailure:
         """Run ``work`` until it or the job ``id`` ends."""
-        job = self._jobs.setdefault(id, _Job(self._root / id))
+        job = self._jobs.setdefault(id, HostJob(self._root / id))
         self._leftovers = [each for each in self._leftovers if each != job.directory]  # A restore resumes its job.
         task = self._spawn(job, work(job))
         await asyncio.wait({task})
         return IoFailure("the job has ended") if task.cancelled() else task.result()
 
     @_in_job
-    async def list_snapshots(self, job: _Job, restic: Restic, request: ListSnapshots) -> tuple[ResticSnapshot, ...]:
+    async def list_snapshots(self, job: HostJob, restic: Restic, request: ListSnapshots) -> tuple[ResticSnapshot, ...]:
         if request.may_create and not await restic.exists():
             await restic.create()
             return ()
@@ -149,26 +151,26 @@ class BackupJobs:
         return tuple(ResticSnapshot(*entry) for entry in snapshots)
 
     @_in_job
-    async def has_repository(self, job: _Job, restic: Restic, request: HasRepository) -> bool:
+    async def has_repository(self, job: HostJob, restic: Restic, request: HasRepository) -> bool:
         return await restic.exists()
 
     @_in_job
-    async def check_repository(self, job: _Job, restic: Restic, request: CheckRepository) -> str:
+    async def check_repository(self, job: HostJob, restic: Restic, request: CheckRepository) -> str:
         return await restic.find_damage(request.subset, request.subsets)
 
     @_in_job
-    async def save_data(self, job: _Job, restic: Restic, request: SaveData) -> Saved:
+    async def save_data(self, job: HostJob, restic: Restic, request: SaveData) -> Saved:
         async with job.turns:
             return await self._save_data(job, restic, request)
 
     @_in_job
-    async def save_dump(self, job: _Job, restic: Restic, request: SaveDump) -> Saved:
+    async def save_dump(self, job: HostJob, restic: Restic, request: SaveDump) -> Saved:
         dump = ContainerCommand(self._engine_url, request.container, request.command, request.confidential).dump
         save = partial(restic.save_stream, request.path, request.access.application, request.tags, dump)
         return Saved(*await restic.despite_locks(save))
 
     @_in_job
-    async def save_content(self, job: _Job, restic: Restic, request: SaveContent) -> Saved:
+    async def save_content(self, job: HostJob, restic: Restic, request: SaveContent) -> Saved:
         access, directory = request.access, job.directory / "content"
         await asyncio.to_thread(link_contents, self._store, access.deployment, request.contents, directory)
         with paths.opened(directory) as descriptor:
@@ -177,34 +179,34 @@ class BackupJobs:
             return Saved(*await restic.despite_locks(save))
 
     @_in_job
-    async def save_manifest(self, job: _Job, restic: Restic, request: SaveManifest) -> Saved:
+    async def save_manifest(self, job: HostJob, restic: Restic, request: SaveManifest) -> Saved:
         write = partial(_write, request.manifest)
         save = partial(restic.save_stream, _MANIFEST, request.access.application, request.tags, write)
         return Saved(*await restic.despite_locks(save))
 
     @_in_job
-    async def forget(self, job: _Job, restic: Restic, request: ForgetSnapshots) -> None:
+    async def forget(self, job: HostJob, restic: Restic, request: ForgetSnapshots) -> None:
         await restic.despite_locks(partial(restic.forget, request.snapshots), 0.0)
 
     @_in_job
-    async def read_manifest(self, job: _Job, restic: Restic, request: ReadManifest) -> bytes:
+    async def read_manifest(self, job: HostJob, restic: Restic, request: ReadManifest) -> bytes:
         return await restic.read(request.snapshot, _MANIFEST)
 
     @_in_job
-    async def restore_content(self, job: _Job, restic: Restic, request: RestoreContent) -> None:
+    async def restore_content(self, job: HostJob, restic: Restic, request: RestoreContent) -> None:
         directory = job.directory / "content"
         await asyncio.to_thread(directory.mkdir)
         await restic.restore(request.snapshot, directory, _CONTENT)
         await asyncio.to_thread(adopt_contents, self._store, request.access.deployment, request.contents, directory)
 
     @_in_job
-    async def restore_data(self, job: _Job, restic: Restic, request: RestoreData) -> None:
+    async def restore_data(self, job: HostJob, restic: Restic, request: RestoreData) -> None:
         async with self._data.staging.filling(request.access.job, is_final=True) as copy:
             fills = (self._fill(job, restic, stage, *request.sources[stage.mount]) for stage in copy.stages)
             await asyncio.gather(*(self._spawn(job, fill) for fill in fills))
 
     @_in_job
-    async def load_dump(self, job: _Job, restic: Restic, request: LoadDump) -> None:
+    async def load_dump(self, job: HostJob, restic: Restic, request: LoadDump) -> None:
         load = ContainerCommand(self._engine_url, request.container, request.command, request.confidential).load
         await restic.read_stream(request.snapshot, request.path, load)
         own = request.access.deployment, request.slot
@@ -233,7 +235,7 @@ class BackupJobs:
         for id in list(self._jobs):
             await self._end(id)
 
-    def _spawn(self, job: _Job, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def _spawn(self, job: HostJob, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         task = asyncio.create_task(work)
         job.tasks.add(task)
         task.add_done_callback(job.tasks.discard)
@@ -245,11 +247,12 @@ class BackupJobs:
         for task in job.tasks:
             task.cancel()
         await asyncio.gather(*job.tasks, return_exceptions=True)
+        await job.at_end.aclose()
         directories, self._leftovers = [job.directory, *self._leftovers], []
         for directory in directories:  # What cannot be removed now is a leftover after the next start.
             await asyncio.to_thread(shutil.rmtree, directory, ignore_errors=True)
 
-    async def _open(self, job: _Job, access: Access) -> Restic:
+    async def _open(self, job: HostJob, access: Access) -> Restic:
         address = access.repository.address
         if access.repository.backend is Backend.DIRECTORY:
             job.repository = await asyncio.to_thread((await self._data.locator()).host_path, address)
@@ -260,7 +263,7 @@ class BackupJobs:
             await asyncio.to_thread(directory.mkdir, 0o700, exist_ok=True)
         return Restic(access.repository, job.directory / "work", job.repository, LockOwners(self._lock_owners, address))
 
-    async def _save_data(self, job: _Job, restic: Restic, request: SaveData) -> Saved:
+    async def _save_data(self, job: HostJob, restic: Restic, request: SaveData) -> Saved:
         mount, locator = request.data.mount, await self._data.locator()
         if request.snapshot is not None:
             async with self._live().path_in(request.snapshot, mount) as path:
@@ -270,7 +273,9 @@ class BackupJobs:
             await self._data.holds.hold(request.owner.deployment, mount.slot, location.volume)
         return await self._save_path(job, restic, request, location.path, locator)
 
-    async def _save_path(self, job: _Job, restic: Restic, request: SaveData, path: Path, locator: DataLocator) -> Saved:
+    async def _save_path(
+        self, job: HostJob, restic: Restic, request: SaveData, path: Path, locator: DataLocator
+    ) -> Saved:
         mount, reading = request.data.mount, request.reading
         if job.repository is not None and job.repository.is_relative_to(path):
             raise DataError(f"the repository is inside {mount}, which is part of the backup")
@@ -292,7 +297,7 @@ class BackupJobs:
         except DataError as error:
             raise DataError(f"cannot save {mount}: {error}") from error
 
-    async def _fill(self, job: _Job, restic: Restic, stage: StagedMount, snapshot: str, path: str) -> None:
+    async def _fill(self, job: HostJob, restic: Restic, stage: StagedMount, snapshot: str, path: str) -> None:
         async with job.turns:
             if await asyncio.to_thread(paths.status, stage.data) is not None:
                 await remove_tree(stage.data)  # restic 0.14 cannot replace a symbolic link.

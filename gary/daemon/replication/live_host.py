@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
+from typing import TYPE_CHECKING
 from weakref import WeakValueDictionary
 
 from gary.config import AgentConfig
@@ -40,6 +41,9 @@ from gary.volumes.errors import DataError
 from gary.volumes.replication.live_data import Entry, LiveData, Origin, covers
 from gary.volumes.replication.snapshots import HeldSnapshot, Store, StoreContents
 from gary.volumes.replication.store_directory import DATA, StoreDirectory, reading
+
+if TYPE_CHECKING:
+    from gary.volumes.replication.snapshot_tree import SnapshotTree
 
 _handler = fails_with(DataError, RuntimeFailure, OSError, describe=paths.describe)
 _log = logging.getLogger("gary")
@@ -109,6 +113,15 @@ class LiveHost:
         """Yield the place of ``mount`` in a snapshot, to read during the block. Raises ``DataError`` or ``OSError``."""
         async with self._reading(snapshot) as data:
             yield await asyncio.to_thread((await _entry(data, mount)).path_of, mount)
+
+    async def trees_in(
+        self, snapshot: HeldSnapshot, slot: str, mounts: Mapping[str, tuple[DataMount, str]]
+    ) -> dict[str, SnapshotTree]:
+        """Return the files that an ``OfferSnapshotFiles`` request names. Raises ``DataError`` or ``OSError``."""
+        from gary.volumes.replication.snapshot_tree import trees_of
+
+        async with self._reading(snapshot) as data:
+            return await asyncio.to_thread(trees_of, data, slot, mounts)
 
     async def having(self, stores: Collection[Store], mounts: Collection[DataMount]) -> set[DataMount]:
         """Return those of ``mounts`` that are in the live data of ``stores``. Raises ``DataError`` or ``OSError``."""

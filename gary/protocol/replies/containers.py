@@ -18,6 +18,16 @@ class ContainerTicketReply(TicketFields, ContainerPlace):
 
 
 @final
+class SavedFilesItem(ContainerPlace):
+    """A ticket for the ``paths`` that ``slot`` has in the snapshot or backup ``id``. It ends with the response."""
+
+    ticket: TicketFields
+    id: str
+    age_s: int
+    paths: list[str]
+
+
+@final
 class RunItem(ContainerPlace):
     """The complete status of a one-off container. It has a ``ticket`` while the client may attach."""
 

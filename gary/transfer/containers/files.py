@@ -8,6 +8,7 @@ import posixpath
 import stat
 import tarfile
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from enum import Enum, auto
 from pathlib import Path
 from typing import IO, Any, Final, NamedTuple, cast
@@ -18,8 +19,8 @@ from gary.transfer.containers.extraction import BUFFER_BYTES, extract
 from gary.transfer.errors import PeerFailed, TransferFailed
 from gary.transfer.protocol import number
 
-_GO_DIRECTORY: Final = 1 << 31
-_GO_SYMLINK: Final = 1 << 27
+GO_DIRECTORY: Final = 1 << 31
+GO_SYMLINK: Final = 1 << 27
 """The bits of Go's ``fs.FileMode``, in which engines report a file's type."""
 _END_OF_ARCHIVE: Final = bytes(2 * tarfile.BLOCKSIZE)
 
@@ -59,9 +60,9 @@ def _asserts_directory(typed: str) -> bool:
     return typed.endswith("/") or posixpath.basename(typed) == "."
 
 
-def _existing(place: Place, where: str) -> Place:
+def _existing(place: Place, where: str, hint: str = "") -> Place:
     if place.kind is Kind.MISSING:
-        raise CommandError(ErrorCode.NOT_FOUND, f"no such file or directory{where}: {place.typed}")
+        raise CommandError(ErrorCode.NOT_FOUND, f"no such file or directory{where}: {place.typed}", hint)
     if place.kind is Kind.FILE and _asserts_directory(place.typed):
         raise CommandError(ErrorCode.BAD_REQUEST, f"not a directory{where}: {place.typed}")
     return place
@@ -99,15 +100,18 @@ def _local_kind(path: str) -> Kind:
 class ContainerFiles:
     """The files of the container at the other end of ``channel``, for any lookups and then one copy.
 
-    Methods raise ``CommandError`` for a wrong path, and ``TransferFailed`` otherwise.
+    Methods raise ``CommandError`` for a wrong path, and ``TransferFailed`` otherwise. ``name`` and ``hint`` are for
+    the error about a missing path.
     """
 
-    def __init__(self, channel: Channel) -> None:
+    def __init__(self, channel: Channel, name: str = "the container", hint: str = "") -> None:
         self._channel = channel
+        self._name = name
+        self._hint = hint
 
     def source(self, typed: str, *, follows_link: bool) -> Place:
         follows_link |= _asserts_directory(typed)
-        return _existing(self._look_up(typed, follows_link=follows_link), " in the container")
+        return _existing(self._look_up(typed, follows_link=follows_link), f" in {self._name}", self._hint)
 
     def target(self, typed: str) -> Place:
         place = self._look_up(typed, follows_link=True)
@@ -118,12 +122,12 @@ class ContainerFiles:
     def _look_up(self, typed: str, *, follows_link: bool) -> Place:
         path = posixpath.normpath("/" + typed.lstrip("/"))
         found = self._stat(path)
-        if found is not None and follows_link and number(found, "mode") & _GO_SYMLINK:
+        if found is not None and follows_link and number(found, "mode") & GO_SYMLINK:
             path = posixpath.normpath(posixpath.join(posixpath.dirname(path), str(found.get("linkTarget"))))
             found = self._stat(path)
         if found is None:
             return Place(typed, path, Kind.MISSING)
-        return Place(typed, path, Kind.DIRECTORY if number(found, "mode") & _GO_DIRECTORY else Kind.FILE)
+        return Place(typed, path, Kind.DIRECTORY if number(found, "mode") & GO_DIRECTORY else Kind.FILE)
 
     def _stat(self, path: str) -> dict[str, Any] | None:
         self._channel.send(stat=path)
@@ -177,8 +181,7 @@ class ContainerFiles:
             return entry
 
         try:
-            with tarfile.open(fileobj=cast(IO[bytes], _Writer(self._channel)), mode="w|", bufsize=2**17) as archive:
-                archive.copybufsize = BUFFER_BYTES  # type: ignore[attr-defined]
+            with sending_archive(self._channel) as archive:
                 for path in [Path(source.path)] if name else sorted(Path(source.path).iterdir()):
                     archive.add(path, name or path.name, filter=owned)
         except OSError as error:
@@ -188,6 +191,13 @@ class ContainerFiles:
     def _finish_upload(self) -> None:
         self._channel.send(eof=True)
         number(self._channel.receive()[0], "exit", 0)
+
+
+@contextmanager
+def sending_archive(channel: Channel) -> Iterator[tarfile.TarFile]:
+    with tarfile.open(fileobj=cast(IO[bytes], _Writer(channel)), mode="w|", bufsize=2**17) as archive:
+        archive.copybufsize = BUFFER_BYTES  # type: ignore[attr-defined]
+        yield archive
 
 
 class _Writer:

@@ -74,6 +74,10 @@ class ContainerSession:
                 commands.run_command(channel, self._engine, is_privileged=self._offer.is_privileged)
             case StreamKind.ATTACH:
                 commands.attach(channel, self._engine)
+            case StreamKind.COPY if self._offer.saved is not None:
+                from gary.transfer.containers.saved_files import SavedFiles
+
+                SavedFiles(self._offer.saved).serve(channel)
             case StreamKind.COPY:
                 with channel.on_failure(self._engine.interrupt):
                     self._copy(channel)

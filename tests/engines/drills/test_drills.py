@@ -1,12 +1,14 @@
-"""A journey with drills, from backups and from snapshots: their data, their isolation, and what they leave."""
+"""A journey with drills and ``gary cp``, from backups and snapshots: their data, isolation, and what they leave."""
 
 from __future__ import annotations
 
 import contextlib
+import io
 import json
 import os
 import re
 import socket
+import tarfile
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from ipaddress import IPv4Address
@@ -83,6 +85,12 @@ def traces(host: Host) -> list[str]:
     return [host.docker("ps", "-aq"), host.docker("volume", "ls", "-q"), host.machine.run(["sh", "-c", left])]
 
 
+def entries(archive: bytes) -> dict[str, tuple[int, bytes]]:
+    """Return the owner and the contents of each entry of a tar archive."""
+    with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
+        return {e.name: (e.uid, file.read() if e.isreg() and (file := tar.extractfile(e)) else b"") for e in tar}
+
+
 def failed_drill(host: Host) -> Any:
     before, done = traces(host), host.agent.run("drill", "shop", "--backup", "--json", *COUNT, timeout_s=180.0)
     assert (done.exit_code, traces(host)) == (1, before), done.talk
@@ -134,9 +142,71 @@ def test_a_drill_reaches_neither_the_original_nor_any_host(hosts: Cluster, nodes
     assert "inet6" not in drill.run("ip", "address", "show", "eth0")
 
 
-def test_a_drill_gets_each_kind_of_mount_from_a_snapshot(nodes: list[Host], project: Path) -> None:
+def test_a_drill_and_cp_get_each_kind_of_mount_from_a_snapshot(nodes: list[Host], project: Path) -> None:
     with each_kind_of_mount(nodes, project) as (host,):
         assert_drill_passes(host)
+        user, id = User(host, project / "key"), host.agent.gary("snapshots", "shop/db")["snapshots"][0]["id"]
+        live = entries(user.output("cp", "shop/db:/data", "-"))
+        assert live["data/f"] == (77, b"saved\n")
+        assert entries(user.output("cp", "--snapshot", id, "shop/db:/data", "-")) == live
+        assert entries(user.output("cp", "--backup", "shop/db:/app.conf", "-")) == {"app.conf": (0, b"saved\n")}
+
+
+@pytest.mark.soak
+def test_files_and_rows_come_back_from_before_a_bad_job(hosts: Cluster, project: Path) -> None:
+    with each_kind_of_mount(hosts.start_agents(2), project) as (home, holder):
+        user, compose = User(holder, project / "key"), project / "compose.yaml"
+        hosts.always(lambda: True, 2.0, "the snapshot is older than the margin for a job")
+        before, file = entries(user.output("cp", "shop/db:/data", "-")), json.loads(compose.read_text())
+        file["services"]["migrate"] = service("echo wrong > /data/f", volumes=["data:/data"])
+        file["services"]["migrate"]["deploy"] = {"mode": "replicated-job"}
+        compose.write_text(json.dumps(file))
+        home.agent.gary("deploy", str(compose))
+        print(user.output("snapshots", "shop/db").decode())
+        (id,) = (row["id"] for row in home.agent.gary("snapshots", "shop/db")["snapshots"] if row["before_jobs"])
+        for source in (("--snapshot", id), ("--backup",)):
+            assert entries(user.output("cp", *source, "shop/db:/data", "-")) == before
+            for path in ("/anonymous/f", "/files/inner/f", "/app.conf"):
+                user.output("cp", *source, f"shop/db:{path}", project / "copied")
+                assert (project / "copied").read_text() == "saved\n"
+            outside = user.run("cp", *source, "shop/db:/files/link/large", project / "copied")
+            print(outside.stderr.decode())
+            assert b"it has /anonymous, /app.conf, /data, /data/inner, /files" in outside.stderr
+        drill = user.output("drill", "shop", "--snapshot", id, "--keep", "--check", "db=cat /data/f").decode()
+        print(drill)
+        assert ["saved", "wrong"] in map(str.split, drill.splitlines())
+        user.output("cp", "shop-drill/db:/data/f", project / "copied")
+        user.output("cp", project / "copied", "shop/db:/data/f")
+        user.output("remove", "shop-drill")
+        run_in([home], "db/1", "chown", "77", "/data/f")
+
+
+@pytest.mark.soak
+def test_an_interrupted_cp_leaves_nothing(hosts: Cluster, project: Path) -> None:
+    with each_kind_of_mount(hosts.start_agents(1), project) as (host,):
+        run_in([host], "db/1", "dd", "if=/dev/urandom", "of=/data/large", "bs=1M", "count=20")
+        host.agent.gary("backup", "shop")
+        user, id = User(host, project / "key"), host.agent.gary("snapshots", "shop/db")["snapshots"][0]["id"]
+
+        def readers() -> list[str]:
+            programs = "grep -lx restic /proc/[0-9]*/comm; ls -l /proc/[0-9]*/fd | grep /data/large"
+            jobs = f"ls {host.agent.directory}/backups"
+            return host.machine.run(["sh", "-c", f"exec 2>/dev/null; {programs}; {jobs}; true"]).splitlines()
+
+        for source in (("--snapshot", id), ("--backup",)):
+            hosts.eventually(lambda: not readers(), READY_WITHIN_S, "nothing reads the data")
+            with user.start("cp", *source, "shop/db:/data", "-") as gary:
+                read_until(gary.stdout.fileno(), b"data/large")
+                hosts.eventually(readers, READY_WITHIN_S, "the copy is under way")
+            hosts.eventually(lambda: not readers(), READY_WITHIN_S, "the copy has ended")
+
+
+@pytest.mark.soak
+def test_cp_gets_the_dump_of_a_backup_instead_of_an_empty_directory(hosts: Cluster, project: Path) -> None:
+    user = User(backed_up(*hosts.start_agents(1), project), project / "key")
+    print(user.run("cp", "--backup", "shop/db:/backup.dump", project / "dump.sql").stderr.decode())
+    assert (project / "dump.sql").read_text() == "INSERT INTO orders VALUES(1);\n"
+    assert b"it has /backup.dump" in user.run("cp", "--backup", "shop/db:/data", project / "data").stderr
 
 
 @pytest.mark.soak

@@ -146,6 +146,8 @@ def test_heal_starts_from_the_newest_copy_and_keeps_the_last_writes_of_the_old_h
 
         (kept,) = (row for row in new.agent.gary("snapshots", "bank/sqlite")["snapshots"] if row["kept_for"])
         assert kept["hosts"] == [old.name]
+        left_behind = new.agent.run("cp", "--snapshot", kept["id"], "bank/sqlite:/common/marker", "-")
+        assert (left_behind.exit_code, "diverged" in left_behind.output) == (0, True), left_behind.talk
         new.agent.gary("restore", "bank/sqlite", "--snapshot", kept["id"], "--yes")
         assert app.query(SQLITE, SQLITE.verify) == ["ok"]
         assert Inside(app.home(), SQLITE.slot).run("cat", "/common/marker").strip() == "diverged"

@@ -17,11 +17,11 @@ from tests.simulations.support import app, asked, cluster_of, long, replace_with
 _VIEW = "actions backups endpoints events history logs moves placement promises replication snapshots stats status"
 _DEPLOY = f"""
     {_VIEW} backup cancel_move container_ticket deploy end_run move network rebalance resolve resolve_run restart
-    left_edits rollback run scale secret start start_run stop
+    left_edits rollback run scale secret snapshot_files start start_run stop
 """
 _ADMIN = (
-    f"{_DEPLOY} accept drill drill_snapshot grant grant_role promote read_backup release remove remove_snapshot restore "
-    "restore_snapshot"
+    f"{_DEPLOY} accept drill drill_snapshot grant grant_role promote read_backup release remove remove_snapshot "
+    "restore restore_snapshot backup_files"
 )
 _SIGNED = "filtered_logs hello previous_logs staying summary"
 _CLUSTER = "admit drain expel plan_expulsion rotate undrain"
@@ -54,7 +54,7 @@ PERMITTED = {
     "unknown key for the cluster": "",
     "other node": _NODES,
     "member": f"""
-        drill drill_snapshot run_check
+        backup_files drill drill_snapshot run_check snapshot_files
         {_NODES} ask_engine backup_slots begin_move begin_promotion begin_snapshot_restore container_ticket
         content_holdings content_ticket data_ticket delete_snapshot end_move end_run group_reports local_filtered_logs
         local_filtered_previous_logs local_logs local_previous_logs local_stats measure_data move_progress offer_slots
@@ -65,6 +65,7 @@ PERMITTED = {
 ROLES = [str(role) for role in Role]
 AFTER_0_17 = {
     "actions",
+    "backup_files",
     "check_needs",
     "drill_snapshot",
     "earlier_images",
@@ -74,6 +75,7 @@ AFTER_0_17 = {
     "list_upload",
     "search_network",
     "search_users",
+    "snapshot_files",
 }
 _REFUSAL = re.compile(
     "unknown operation|may not request|only members of the deployment|is not authorized for|key socket"
