@@ -52,7 +52,7 @@ GROUPS = {
         "backup": "Back up an application now.",
         "backups": "List the backups of an application.",
         "restore": "Bring an application back from a backup.",
-        "drill": "Test that an application comes back from a copy or a backup.",
+        "drill": "Test that an application comes back from its saved data.",
         "volumes": "List or remove the volumes on this host.",
         "snapshots": "List or remove the snapshots of a replicated service.",
         "move": "Move a service to another host, with its data.",

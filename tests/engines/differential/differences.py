@@ -66,7 +66,7 @@ CONTAINERS = (
     Row(
         "`depends_on`",
         "It also applies to updates, and for up to 60 s after a failover or a boot. A service that fails [while a "
-        "dependency is down](operating/containers.md#when-a-dependency-is-down) starts again, even with `restart: "
+        "dependency is down](reference/containers.md#when-a-dependency-is-down) starts again, even with `restart: "
         '"no"`.',
         "A dependency can be lost with its host.",
     ),
