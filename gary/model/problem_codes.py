@@ -16,12 +16,12 @@ class ProblemCode(StrEnum):
     """Another program or application uses an ingress port, or a route of the host overlaps the port's network."""
     NETWORK_FULL = "network_full"
     """A container or an ingress port needs a subnet, and its network has
-    [none left](../operating/networks.md#size-of-a-network).
+    [none left](networks.md#size-of-a-network).
     """
     NO_NETWORK = "no_network"
     """A container [lacks its private network](../operating/networks.md#hosts-without-private-networks)."""
     NO_VIRTUAL_ADDRESS = "no_virtual_address"
-    """A network has [no virtual IP left](../operating/networks.md#size-of-a-network) for a service, whose name resolves
+    """A network has [no virtual IP left](networks.md#size-of-a-network) for a service, whose name resolves
     to its replicas instead.
     """
     RUN_OVERDUE = "run_overdue"
