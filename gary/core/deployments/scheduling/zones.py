@@ -19,6 +19,7 @@ STEADY_S = 30.0
 """A node that was down must have been up this long before it replaces a node that works."""
 SEARCH_INTERVAL_S = 10.0
 PAUSE = Backoff(120.0, 1800.0)
+"""The pause between two attempts with the same node."""
 
 
 class Zones:
