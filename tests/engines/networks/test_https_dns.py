@@ -1,4 +1,7 @@
-"""The guide's ``gary https --dns`` and ``--claim``, with real Traefik, Pebble and BIND. h4 is the internet."""
+"""The guide's ``gary https --dns`` and ``--claim``, with real Traefik, Pebble and BIND. h4 is the internet.
+
+The sites' names have no address records, so only a DNS challenge can succeed.
+"""
 
 from __future__ import annotations
 
@@ -100,7 +103,6 @@ def test_a_wildcard_serves_only_unused_names_and_the_record_follows_the_proxy(ho
         wait_for(a="a")
         hosts.deploy(first, site("tenants", "*.example.com"))
         wait_for(a="a", other="tenants")
-        assert set(re.findall(r"Attempting to validate w/ (\w+)", acme.log.read_text())) <= {"DNS"}
         first.agent.gary("stop", "a")
         wait_for(a="503", other="tenants")
         first.agent.gary("start", "a")

@@ -66,24 +66,24 @@ def listing_of(networks: Sequence[ProxyNetwork], own: tuple[str, ...]) -> Listin
     ordered = sorted(found.items())
     containers = [container for names, service in ordered for container in _containers(*names, service)]
     services = [ListedService(*names, tuple(service.virtual.items()), service.labels) for names, service in ordered]
-    routed = [*containers, *(service for service in services if service.addresses)]
+    routed = [*(each.labels for each in containers), *(each.labels for each in services if each.addresses)]
     exited = _unavailable(networks, {names for names, service in ordered if service.replicas}, routed)
     return Listing(tuple(listed), tuple(containers), tuple(services), own, tuple(exited))
 
 
 def _unavailable(
-    networks: Sequence[ProxyNetwork], healthy: set[tuple[str, str]], routed: Sequence[ListedContainer | ListedService]
+    networks: Sequence[ProxyNetwork], healthy: set[tuple[str, str]], routed: Sequence[Labels]
 ) -> Iterator[ListedContainer]:
     """Yield one exited container for the domains of all services that are not ``healthy``, if there are any.
 
-    A domain with another router is left out, because Traefik ignores the TLS options of routers that disagree.
+    A domain in the ``routed`` labels is left out, because Traefik ignores the TLS options of routers that disagree.
     """
     states = (each.state for each in networks if each.state.is_network and each.state.name == PROXY_NETWORK)
     guests = (guest for state in states for guest in state.guests if not state.is_gone(guest.node))
     down = (each for each in guests if (each.application, each.service) not in healthy)
     routings = (each.routing for each in down if each.routing and not is_one_off(slot_at(each.slot)))
     names = {name for each in routings for name in https_names(each.labels) | https_names(each.service_labels)}
-    if names and (names := names - domains_in(label for each in routed for label in each.labels)):
+    if names and (names := names - domains_in(label for labels in routed for label in labels)):
         yield ListedContainer("gary", "unavailable", "1", "", (), (), tuple(unavailable_labels(sorted(names)).items()))
 
 
