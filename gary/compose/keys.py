@@ -636,8 +636,8 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
     SERVICE_BACKUP: {
         "live": Supported("`true`: its files may be read while it runs. This corrupts the backup of a database."),
         "dump": Supported(
-            "A command in the container that writes the data to standard output. The service's volumes and "
-            "directories are then not copied. Needs `load` and a `healthcheck`."
+            "`postgres`, `mariadb` or `mysql`; or a command in the container that writes the data to standard output, "
+            "which needs `load` and a `healthcheck`. The service's volumes and directories are then not copied."
         ),
         "load": Supported("The command that reads a dump from standard input, in a container with empty volumes."),
     },

@@ -8,6 +8,9 @@ from enum import StrEnum
 from gary.spec.files import File
 from gary.spec.schedules import UTC_ZONE, TimeZone
 
+RECIPE_MARK = "gary-dump-"
+"""Begins the last word of the commands in ``gary.spec.dump_recipes``."""
+
 
 @dataclass(frozen=True, slots=True)
 class Retention:
@@ -55,6 +58,11 @@ class BackupMethod:
     live: bool = False
     dump: tuple[str, ...] = ()
     load: tuple[str, ...] = ()
+
+    @property
+    def recipe(self) -> str:
+        """The name of the recipe that the commands stand for, or an empty string."""
+        return self.dump[-1].removeprefix(RECIPE_MARK) if self.dump and self.dump[-1].startswith(RECIPE_MARK) else ""
 
 
 class PartKind(StrEnum):

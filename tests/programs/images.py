@@ -104,6 +104,15 @@ POSTGRES = Image(
     stop_signal="SIGINT",
 )
 POSTGRES_WITH_INIT = replace(POSTGRES, name="postgres-with-init", layers=_postgresql_with_tools)
+_POSTGRES_FILES = ("bin/initdb", "bin/p[gos]*", "bin/vacuumdb", "lib/*.so*", "share/*.*", "share/extension")
+POSTGRES_18 = Image(
+    "postgres-18",
+    lambda: _conda_forge(["postgresql=18"], *_POSTGRES_FILES, "share/timezonesets", "share/tsearch_data"),
+    "postgres",
+    volumes=["/var/lib/postgresql"],
+    environment=["PGDATA=/var/lib/postgresql/18/docker"],
+    stop_signal="SIGINT",
+)
 REDIS = Image("redis", lambda: _installed("redis-server", "redis-cli"), "redis-server", ["/data"], directory="/data")
 MARIADB = Image("mariadb", lambda: [image_archive(), mariadb_layer()], "mariadbd", ["/var/lib/mysql"])
 MARIADB_WITH_INIT = replace(

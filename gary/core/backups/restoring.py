@@ -12,7 +12,7 @@ from gary.core.backups.dumps import REPEAT_DELAYS_S, confidential_values, load_c
 from gary.core.backups.job import Job
 from gary.core.backups.node_interface import STOP_POLL_S, BackupNode
 from gary.core.backups.part_sources import PartSource
-from gary.core.backups.planning import data_of, replaceable_data
+from gary.core.backups.planning import data_of, method_of, replaceable_data
 from gary.core.backups.replicated_data import are_settled, groups_with, import_restored, make_lasting
 from gary.core.deployments.backups import restores
 from gary.core.deployments.backups.backup_records import REASON_LENGTH_MAX, KeptState, RestoreRecord
@@ -111,7 +111,9 @@ class Restorer:
             return ""
         container = promised_container(deployment.state, deployment.local_slots.containers(), promise)
         is_ready = container is not None and container.state is ContainerState.RUNNING
-        return container.id if container is not None and is_ready and container.health is Health.HEALTHY else ""
+        # Only a service with a recipe may lack a health check. Its load waits for the server.
+        passing = (Health.HEALTHY, Health.NONE) if method_of(deployment.state, slot).recipe else (Health.HEALTHY,)
+        return container.id if container is not None and is_ready and container.health in passing else ""
 
     def _record_done(self) -> None:
         """Record the slots without a dump that now have this node as their home, or have been healthy here.

@@ -31,6 +31,10 @@ def read_backup_method(value: object, path: str) -> BackupMethod:
     method = _BACKUP_METHOD(value, path)
     if bool(method.dump) != bool(method.load) or (method.live and method.dump):
         raise SpecError(path, "must have either live, or both dump and load")
+    if method.recipe:
+        from gary.spec.dump_recipes import RECIPES
+
+        return RECIPES.get(method.recipe, method)  # A newer Gary may have more.
     return method
 
 

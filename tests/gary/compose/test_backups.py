@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 
 from gary.compose import ComposeErrors, load
 from gary.spec import BackupMethod, Retention, Spec, decode, encode, fingerprint
+from gary.spec.codec import from_stored_json, to_json
 from gary.spec.repositories import repository, ssh_destination
 
 S3 = "s3:https://s3.example.com:9000/bucket/shop"
@@ -40,6 +41,19 @@ def test_the_settings_survive_encoding_and_replace_no_container() -> None:
     assert spec.services[0].backup == BackupMethod(dump=("pg_dump", "-U", "shop"), load=("psql",))
     assert decode(encode(spec)) == spec
     assert fingerprint(spec.services[0]) == fingerprint(parse(HEALTHY).services[0])
+
+
+@pytest.mark.parametrize("name", ["postgres", "mariadb", "mysql"])
+def test_a_recipe_needs_no_health_check_and_a_stored_one_is_read_in_its_present_version(name: str) -> None:
+    spec = parse({"x-gary": {"backup": {"dump": name}}})
+    assert fingerprint(spec.services[0]) == fingerprint(parse().services[0])
+    stored = to_json(spec)
+    method = stored["services"]["db"]["backup"]
+    assert method.keys() == {"dump", "load"}, "Gary 0.17 knows no other key"
+    method["dump"][2] = method["load"][2] = "an earlier script"
+    assert from_stored_json(stored) == spec
+    method["dump"][3] += "-of-a-newer-release"
+    assert from_stored_json(stored).services[0].backup.load[2] == "an earlier script"
 
 
 @pytest.mark.parametrize(
@@ -76,6 +90,9 @@ def test_other_repositories_are_refused_without_repeating_a_password(address: st
         (HEALTHY | {"x-gary": {"backup": {"dump": "x"}}}, {}, "must both name a command"),
         (HEALTHY | {"x-gary": {"backup": {"dump": "x", "load": "y", "live": True}}}, {}, "cannot be combined"),
         ({"x-gary": {"backup": {"dump": "x", "load": "y"}}}, {}, "needs a health check"),
+        ({"x-gary": {"backup": {"dump": "postgresql"}}}, {}, "one of postgres, mariadb, mysql"),
+        ({"x-gary": {"backup": {"dump": "postgres", "load": "psql"}}}, {}, "has its own load command"),
+        ({"x-gary": {"backup": {"dump": "postgres", "live": True}}}, {}, "cannot be combined"),
     ],
 )
 def test_invalid_settings_are_reported(service: dict[str, Any], backup: dict[str, Any], reason: str) -> None:

@@ -3,6 +3,7 @@ mkdir -p -m 777 /var/run/postgresql
 if [ ! -e "$PGDATA/PG_VERSION" ]; then
     user=${POSTGRES_USER:-postgres}
     database=${POSTGRES_DB:-$user}
+    mkdir -p "$PGDATA"
     chown postgres "$PGDATA"
     echo "${POSTGRES_PASSWORD:-$(cat "$POSTGRES_PASSWORD_FILE")}" > /tmp/password
     busybox su postgres -c "initdb --no-locale --no-sync --encoding=UTF8 --username=$user --pwfile=/tmp/password"

@@ -12,6 +12,7 @@ from gary.model.identity import Generation
 from gary.runtime.base import StartRequest
 from gary.runtime.memory import Behaviour
 from gary.spec import BackupMethod, BackupPart, Mount, MountType, PartKind, Port, Retention, Service
+from gary.spec.dump_recipes import RECIPES
 from simulations.host import Host
 from tests.simulations.backups.test_backups import DB, DUMPING, VOLUME, WEB, Site, shop
 from tests.simulations.replicated import OFTEN
@@ -40,6 +41,15 @@ def test_an_interrupted_load_is_repeated_in_empty_volumes(service: Service) -> N
     it = interrupted(service)
     it.until(it.is_restored, 120.0)
     assert (it.starts, len(it.store.loads)) == ([("db/1", ()), ("db/1", ()), ("web/1", ())], 2)
+
+
+@pytest.mark.long
+def test_a_recipe_is_loaded_without_a_health_check() -> None:
+    it = Site(shop(replace(DB, backup=RECIPES["postgres"]), WEB), hosts=1)
+    it.backup()
+    it.restore()
+    it.until(it.is_restored)
+    assert len(it.store.loads) == 1
 
 
 @pytest.mark.long
