@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path, PurePath
 
@@ -115,12 +115,12 @@ def read(
     name: str | None = None,
     env_files: Sequence[Path] | None = None,
     profiles: Sequence[str] = (),
-    service: str = "",
+    services: Collection[str] = (),
     warn: Warn = lambda warning: None,
 ) -> Application:
     """Parse several Compose files like ``load``; later files override earlier ones.
 
-    ``profiles`` takes precedence over ``COMPOSE_PROFILES``. The profiles of ``service`` are active too. With empty
+    ``profiles`` takes precedence over ``COMPOSE_PROFILES``. The profiles of ``services`` are active too. With empty
     ``env_files``, not even ``.env`` is read.
     """
     directory = next((source.path for source in sources if source.path), Path("-")).absolute().parent
@@ -142,7 +142,7 @@ def read(
 
         tree, renamed = with_normalized_names(assembly.tree(sources, lookup), problems, assembly.warn)
         active_profiles = profiles or [profile.strip() for profile in (lookup("COMPOSE_PROFILES") or "").split(",")]
-        left_out = _inactive_services(tree.entries, set(active_profiles), service, problems, warn)
+        left_out = _inactive_services(tree.entries, set(active_profiles), services, problems, warn)
         tree = _with_hooks(chosen, tree, assembly, left_out, renamed)
         spec, builds, declarations = _application(chosen, tree, assembly, lookup, left_out, renamed)
     except InvalidValue as wrong:
@@ -275,23 +275,24 @@ def _read_same_everywhere(
 
 
 def _inactive_services(
-    entries: Mapping[str, Entry], active_profiles: set[str], wanted: str, problems: Problems, warn: Warn
+    entries: Mapping[str, Entry], active_profiles: set[str], wanted: Collection[str], problems: Problems, warn: Warn
 ) -> frozenset[str]:
-    """Return the services that are skipped because none of their profiles is active, and warn about each."""
+    """Return the services none of whose profiles is active. Warn about each, unless only some are ``wanted``."""
     services = entries["services"].value if "services" in entries else None
     found = set()
     written = services.entries.items() if isinstance(services, Table) else ()
-    for name, entry in sorted(written, key=lambda item: item[0] != wanted):
+    for name, entry in sorted(written, key=lambda item: item[0] not in wanted):
         profiles = entry.value.entries.get("profiles") if isinstance(entry.value, Table) else None
         if profiles is None or name.startswith("x-"):
             continue
         service_profiles = problems.read(lambda node: read_list(node, problems, text_of), profiles.value, ())
-        if name == wanted:
+        if name in wanted:
             active_profiles = active_profiles.union(service_profiles)
         if service_profiles and "*" not in active_profiles and not active_profiles.intersection(service_profiles):
             found.add(name)
             options = " or ".join(shell_command("--profile {}", profile) for profile in service_profiles)
-            warn(problem(entry.place, f"service skipped: enable it with {options}"))
+            if not wanted:
+                warn(problem(entry.place, f"service skipped: enable it with {options}"))
     return frozenset(found)
 
 

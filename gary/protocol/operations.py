@@ -439,6 +439,7 @@ DEPLOY: Operation[deploy.DeployReply] = Operation(
     *_CHANGE,
     Field("take_over", flag, False),
     Field("under_compose", flag, False),
+    _SERVICES,
     _USE_DATA,
     _NEW_DATA,
     traits=_MAY_BE_NEW,
@@ -538,6 +539,7 @@ RESOLVE: Operation[images.ResolveReply, images.ResolveItem] = Operation(
     {_DEPLOY | _CLUSTER_DEPLOY: "images.resolve:resolve"},
     "POST /v1/resolve",
     *_RESOLVE,
+    _SERVICES,
     traits=_STREAMS | _MAY_BE_NEW | _NO_EVENT,
 )
 INSPECT_IMAGES: Operation[images.InspectImagesReply] = Operation(

@@ -7,7 +7,7 @@ stopped by hand. Older versions ignore them.
 from __future__ import annotations
 
 import re
-from collections.abc import Collection
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import replace
 from typing import Final
 
@@ -55,13 +55,16 @@ def started(spec: Spec, names: Collection[str], stopped_by_hand: Collection[str]
     return replace(spec, services=tuple(start(each) if each.name in needed else each for each in spec.services))
 
 
-def with_needed(spec: Spec, names: Collection[str]) -> set[str]:
+def needed_by(service: Service) -> Iterable[str]:
+    return service.network_of, *(each.service for each in service.depends_on)
+
+
+def with_needed(spec: Spec, names: Iterable[str], needs: Callable[[Service], Iterable[str]] = needed_by) -> set[str]:
     """Return ``names``, and the services that those need, directly or transitively."""
     needed, new = set[str](), set(names)
     while new:
         needed |= new
-        services = [service for service in spec.services if service.name in new]
-        new = {name for each in services for name in (each.network_of, *(d.service for d in each.depends_on))} - needed
+        new = {name for each in spec.services if each.name in new for name in needs(each)} - needed
     return needed
 
 

@@ -1,8 +1,9 @@
-"""The recipes in ``docs/operating/database-dumps.md`` restore real databases whose init scripts run again."""
+"""The recipes in ``docs/operating/database-dumps.md`` restore and upgrade real databases with init scripts."""
 
 from __future__ import annotations
 
 import re
+import shlex
 import tempfile
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -13,7 +14,9 @@ from typing import Any
 import pytest
 import yaml
 
+from tests.engines.compose_projects import service
 from tests.engines.hosts import Cluster, Host, cluster
+from tests.engines.namespaces import run
 from tests.engines.releases import REPOSITORY
 from tests.engines.requirement import backup_tools, require_engines
 from tests.programs import images
@@ -25,6 +28,12 @@ GUIDE = REPOSITORY / "docs" / "operating" / "database-dumps.md"
 PASSWORD = "change me"
 ORDERS = "CREATE TABLE orders (id int PRIMARY KEY); INSERT INTO orders VALUES (1);"
 TIMEOUT_S = 400.0
+NAMED = {"POSTGRES_DB": "shop", "POSTGRES_USER": "Shop-admin", "POSTGRES_PASSWORD_FILE": "/run/secrets/password"}
+
+
+def blocks(language: str, heading: str) -> list[str]:
+    section = GUIDE.read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    return re.findall(rf"```{language}\n(.*?)```", section, re.DOTALL)
 
 
 @dataclass(frozen=True)
@@ -33,14 +42,15 @@ class Shop:
     host: Host
     directory: Path
 
-    def deploy(self, heading: str, image: Image, init: str, **changes: Any) -> None:
-        """Deploy the guide's file under ``heading``, with an init script and a secret that has the password."""
-        (text,) = re.findall(rf"## {heading}\n\n```yaml\n(.*?)```", GUIDE.read_text(), re.DOTALL)
-        file = yaml.safe_load(text)
+    def deploy(self, image: Image, init: str, dump: str = "postgres", web: Any = None, **changes: Any) -> None:
+        """Deploy the guide's first file, with an init script and a secret that has the password."""
+        file = yaml.safe_load(blocks("yaml", "Back up with a dump")[0])
         db = file["services"]["db"]
-        db |= {"image": f"{image.name}:test", "pull_policy": "never", "secrets": ["password"], **changes}
-        db["healthcheck"]["interval"] = "500ms"
+        db["x-gary"]["backup"]["dump"] = dump
+        db |= {"image": f"{image.name}:test", "pull_policy": "never", "secrets": ["password"]}
+        db |= {"volumes": [f"data:{image.volumes[0]}"], **changes}
         db["volumes"].append("./init.sql:/docker-entrypoint-initdb.d/init.sql:ro")
+        file["services"] |= {"web": web} if web else {}
         file["name"] = "shop"
         file["secrets"] = {name: {"file": name} for name in ("backup", "password")}
         file["x-gary"] = {"backup": {"repository": f"{self.directory}/repository", "secret": "backup"}}
@@ -50,6 +60,9 @@ class Shop:
         image.give_to(self.host)
         done = self.host.agent.run("deploy", str(self.directory / "compose.yaml"), timeout_s=TIMEOUT_S)
         assert done.exit_code == 0, done.talk + self.host.agent.run("logs", "shop/db").output
+        # Without a health check, the deploy does not wait for the init script.
+        is_up = "pg_isready -h 127.0.0.1" if dump == "postgres" else f"{dump} -h 127.0.0.1 2>&1 | grep 'ERROR 1[01]'"
+        self.run("sh", "-c", f"until {is_up}; do sleep 0.2; done")
 
     def gary(self, command: str) -> Any:
         return self.host.agent.gary(command, "shop", timeout_s=TIMEOUT_S)
@@ -66,6 +79,14 @@ class Shop:
         processes = self.host.machine.outside(Path("/proc")).glob("[0-9]*/cmdline")
         return any(program in process.read_bytes() for process in processes)
 
+    def type(self, console: str) -> None:
+        """Run the commands of a block of the guide in the project's directory."""
+        agent = self.host.agent
+        gary = f'gary() {{ {shlex.join(agent.release.command())} "$@"; }}'
+        script = "\n".join([f"cd {self.directory}", gary, *re.findall(r"(?m)^\$ (.*)", console)])
+        environment = {"GARY_SOCKET": str(agent.directory / "agent.sock"), **agent.docker_environment}
+        print(run(self.host.machine.entering(["sh", "-ec", script], environment), timeout_s=TIMEOUT_S))
+
     def psql(self, connection: str, *statements: str) -> list[str]:
         return self.run("psql", "-qAt", "-vON_ERROR_STOP=1", connection, *(f"-c{each}" for each in statements))
 
@@ -79,16 +100,19 @@ def shop() -> Iterator[Shop]:
 
 
 @pytest.mark.parametrize(
-    "environment",
+    ("image", "environment"),
     [
-        {"POSTGRES_DB": "shop", "POSTGRES_USER": "Shop-admin", "POSTGRES_PASSWORD_FILE": "/run/secrets/password"},
-        {"POSTGRES_PASSWORD": PASSWORD},
+        (images.POSTGRES_WITH_INIT, NAMED),
+        (images.POSTGRES_18, NAMED),
+        (images.POSTGRES_18, {"POSTGRES_PASSWORD": PASSWORD}),
     ],
-    ids=("named", "defaults"),
+    ids=("named", "18-named", "18-defaults"),
 )
-def test_postgresql_gets_back_exactly_its_databases_and_roles(shop: Shop, environment: dict[str, str]) -> None:
+def test_postgresql_gets_back_exactly_its_databases_and_roles(
+    shop: Shop, image: Image, environment: dict[str, str]
+) -> None:
     init = f"{ORDERS} CREATE ROLE former; CREATE ROLE reader; GRANT SELECT ON orders TO reader; CREATE DATABASE former;"
-    shop.deploy("PostgreSQL", images.POSTGRES_WITH_INIT, init, environment=environment)
+    shop.deploy(image, f"SELECT pg_sleep(3); {init}", environment=environment)
     user = environment.get("POSTGRES_USER", "postgres")
     admin = f"user={user} dbname={environment.get('POSTGRES_DB', user)}"
     clerk = "host=db.1 user=clerk password=two dbname=books"
@@ -105,6 +129,37 @@ def test_postgresql_gets_back_exactly_its_databases_and_roles(shop: Shop, enviro
     assert "former" not in shop.psql(admin, "SELECT datname FROM pg_database", "SELECT rolname FROM pg_roles")
 
 
+def test_the_major_upgrade_works_in_a_drill_and_for_real_and_can_be_taken_back(shop: Shop) -> None:
+    dump, load, roll_back, drill = blocks("console", "Upgrade PostgreSQL")
+    (edit,) = map(yaml.safe_load, blocks("yaml", "Upgrade PostgreSQL"))
+    init = f"{ORDERS} CREATE USER clerk PASSWORD 'two'; GRANT SELECT ON orders TO clerk;"
+    shop.deploy(images.POSTGRES_WITH_INIT, init, web=service(depends_on=["db"]))
+    shop.psql("user=postgres dbname=shop", "UPDATE orders SET id = 2")
+    shop.gary("backup")
+    shop.type(drill)
+
+    def seen(app: str) -> list[str]:
+        """Return the major version and the orders, as a client with a password sees them."""
+        query = ("-cSELECT current_setting('server_version_num')::int / 10000", "-cTABLE orders")
+        clerk = "host=db user=clerk password=two dbname=shop"
+        return shop.host.agent.run("exec", f"{app}/db", "--", "psql", "-qAt", clerk, *query).output.split()
+
+    old = seen("shop")
+    file = yaml.safe_load((shop.directory / "compose.yaml").read_text())
+    db, new = file["services"]["db"], edit["services"]["db"]
+    db |= new | {"image": "postgres-18:test", "volumes": [*new["volumes"], db["volumes"][-1]]}
+    (shop.directory / "compose.yaml").write_text(yaml.safe_dump(file | {"volumes": edit["volumes"]}))
+    images.POSTGRES_18.give_to(shop.host)
+
+    shop.type((dump + load).replace("shop/", "shop-drill/").replace("deploy", "deploy --name shop-drill"))
+    assert (seen("shop-drill"), seen("shop")) == (["18", "2"], old)
+    shop.type(dump + load)
+    assert seen("shop") == ["18", "2"] != old
+    shop.type(roll_back.replace("shop", "shop --yes"))
+    assert seen("shop") == old == [old[0], "2"]
+    assert shop.gary("status")["state"] == "whole"
+
+
 @pytest.mark.parametrize(
     ("load", "failures"),
     [
@@ -118,12 +173,11 @@ def test_a_dump_is_loaded_although_the_temporary_server_is_healthy(shop: Shop, l
     changes = {
         "volumes": ["data:/var/lib/postgresql/data", f"{gate}:/gate:ro"],
         "environment": {"POSTGRES_PASSWORD": PASSWORD},
-        "healthcheck": {"test": "pg_isready", "start_period": "1m", "retries": 60},
+        "healthcheck": {"test": "pg_isready", "interval": "500ms", "start_period": "1m", "retries": 60},
         "x-gary": {"backup": {"dump": "pg_dump -U postgres -Fc postgres", "load": load}},
     }
     init = f"\\! while [ -e /gate/closed ]; do sleep 0.1; done\n{ORDERS}"
-    shop.deploy("PostgreSQL", images.POSTGRES_WITH_INIT, init, **changes)
-    shop.run("sh", "-c", "until pg_isready -h 127.0.0.1; do sleep 0.2; done")
+    shop.deploy(images.POSTGRES_WITH_INIT, init, **changes)
     shop.psql("user=postgres", "UPDATE orders SET id = 2")
     assert "the dump of db/1 has only" in shop.gary("backup")["warnings"][0]
     (gate / "closed").touch()
@@ -143,7 +197,7 @@ def test_mariadb_and_mysql_get_back_exactly_their_databases_and_users(shop: Shop
     image = images.MYSQL_WITH_INIT if name == "MySQL" else images.MARIADB_WITH_INIT
     environment = {f"{name.upper()}_DATABASE": "shop", f"{name.upper()}_ROOT_PASSWORD_FILE": "/run/secrets/password"}
     init = f"{ORDERS} CREATE TABLE former (id int); CREATE DATABASE former; CREATE USER former; DO SLEEP(3);"
-    shop.deploy(name, image, init, environment=environment)
+    shop.deploy(image, init, name.lower(), environment=environment)
     sql("""UPDATE shop.orders SET id = 2; DROP TABLE shop.former; DROP DATABASE former; DROP USER former;
         CREATE DATABASE books; CREATE USER clerk IDENTIFIED BY 'two'; GRANT ALL ON books.* TO clerk""")
     books = """USE books; CREATE TABLE notes (note blob); INSERT INTO notes VALUES (0x00FF0D0A27);

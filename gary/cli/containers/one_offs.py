@@ -129,34 +129,32 @@ def _upload_service(agent: Client, choice: ComposeSelection, missing: CommandErr
     from gary.core.images.blobs import blobs_of
     from gary.spec import to_json
 
+    (service,) = choice.services
     if missing is not None and not has_default_file(choice):
         hint = f"{missing.hint}; for a service behind a profile, name its Compose file with --file"
         raise CommandError(missing.code, missing.message, hint)
     found = with_own_tags(read_application(choice, agent), agent)
-    if found.spec.service(choice.service) is None:
-        raise missing or BadInput(f"the Compose file has no service {choice.service!r}")
+    if found.spec.service(service) is None:
+        raise missing or BadInput(f"the Compose file has no service {service!r}")
     if missing is not None and found.own_name != found.spec.name:
         hint = f"the Compose file here is that of {found.own_name}; to use it anyway, name it with --file"
         raise CommandError(missing.code, missing.message, hint)
     with contextlib.ExitStack() as temporary_files:
         spool = PayloadSpool(temporary_files)
         bundle = create_bundle(found, agent, {"dry_run": False, "replace": True}, spool)
-        needed = _only_needed(replace(found, spec=bundle.spec), choice.service)
-        blobs = tuple(dict.fromkeys(blob for service in needed.spec.services for blob in blobs_of(service)))
+        needed = _only_needed(replace(found, spec=bundle.spec), service)
+        blobs = tuple(dict.fromkeys(blob for each in needed.spec.services for blob in blobs_of(each)))
         artifacts = prepare_artifacts(needed, agent, spool, blobs, build=None, dry_run=False)
-        with progress_message(f"preparing the image and files of {choice.service}"):
-            return agent.prepare_run(choice.service, to_json(needed.spec), artifacts)
+        with progress_message(f"preparing the image and files of {service}"):
+            return agent.prepare_run(service, to_json(needed.spec), artifacts)
 
 
 def _only_needed(application: Application, name: str) -> Application:
     """Return the application with only the service ``name``, and those without which it cannot be read or built."""
-    spec, needed, new = application.spec, set[str](), {name}
-    while new:
-        needed |= new
-        services = [service for service in spec.services if service.name in new]
-        linked = (other for each in services for other in (each.network_of, *(to for _, to in each.links)))
-        bases = (base for build in application.builds if build.service in new for base in build.bases)
-        new = {*linked, *bases} - needed
+    from gary.spec.stops import with_needed
+
+    spec, bases = application.spec, {build.service: build.bases for build in application.builds}
+    needed = with_needed(spec, [name], lambda s: (s.network_of, *(to for _, to in s.links), *bases.get(s.name, ())))
     kept = tuple(replace(each, depends_on=(), replaced_with=()) for each in spec.services if each.name in needed)
     builds = tuple(build for build in application.builds if build.service in needed)
     return replace(application, spec=replace(spec, services=kept, backup=None, new_directories=()), builds=builds)

@@ -99,7 +99,7 @@ def run(
         "stdin": stdio.has_input,
     }
     arguments |= {"new_data": True} if new_data else {}  # Gary 0.17 rejects the field.
-    choice = ComposeSelection(files or (), env_file or (), (), app.lower(), service)
+    choice = ComposeSelection(files or (), env_file or (), (), app.lower(), [service])
     if detach:
         run_detached(client(context), arguments, choice)
     else:

@@ -41,8 +41,8 @@ class ComposeSelection:
     env_files: Sequence[Path]
     profiles: Sequence[str]
     name: str | None
-    service: str = ""
-    """A service whose profiles are active too."""
+    services: Sequence[str] = ()
+    """The services that the command is for, if not all. Their profiles are active too."""
 
     @property
     def named_env_files(self) -> Sequence[Path]:
@@ -68,7 +68,7 @@ class ComposeSelection:
         """Return the shell command that deploys the same application again, with the additional ``flags``."""
         argument, merged = (self.files, ()) if len(self.files) == 1 else ((), self.files)
         options = {"-f": merged, "--env-file": self.env_files, "--profile": self.profiles, "--name": self.name}
-        return shell_command("gary deploy {} {}", argument, {**options, **flags})
+        return shell_command("gary deploy {} {}", argument, {**options, "--service": self.services, **flags})
 
 
 def read_application(choice: ComposeSelection, agent: Client) -> Application:
@@ -82,7 +82,7 @@ def read_application(choice: ComposeSelection, agent: Client) -> Application:
             name=choice.name,
             env_files=None if choice.reads_dotenv else (),
             profiles=choice.profiles,
-            service=choice.service,
+            services=choice.services,
             warn=warnings.append,
         )
     except ComposeErrors as invalid:

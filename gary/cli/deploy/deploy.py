@@ -20,9 +20,11 @@ from gary.cli.deploy.deploy_steps import (
     warn_about_networks,
     warn_before_change,
 )
+from gary.cli.exit_codes import BadInput
 from gary.cli.options import AsJson, Verbose, Yes, client
 from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_stdout, progress_message
+from gary.model.identity import normalized_name
 from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
@@ -36,6 +38,7 @@ RETRY_ADVICE = "gary.retry_advice"
 @subcommand(
     "gary deploy",
     "gary deploy app.yaml --dry-run",
+    "gary deploy --service db",
     "gary deploy --no-build",
     "gary deploy --take-over",
     "gary deploy --keep-image db",
@@ -61,6 +64,11 @@ def deploy(
         list[str] | None,
         typer.Option("--profile", metavar="PROFILE", help="Also run the services of this Compose profile; repeatable."),
     ] = None,
+    services: Annotated[
+        list[str] | None,
+        typer.Option("--service", metavar="SERVICE", help="Deploy only this service and its dependencies; repeatable."),
+    ] = None,
+    no_deps: Annotated[bool, typer.Option("--no-deps", help="With --service, skip the dependencies.")] = False,
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Show what would change without changing anything.")
     ] = False,
@@ -163,6 +171,7 @@ def deploy(
 
     connection = connect_early(context.with_resource(contextlib.ExitStack()))
     from gary.cli.deploy.compose_files import ComposeSelection, read_application
+    from gary.cli.deploy.older_nodes import check_no_older_nodes
     from gary.cli.deploy.skipped_services import check_none_is_deployed
     from gary.cli.deploy.take_over import plan_take_over
     from gary.cli.deploy.unsaved_data import with_unsaved_data_warnings
@@ -174,16 +183,30 @@ def deploy(
     from gary.cli.uploads.payload_spool import PayloadSpool
     from gary.spec import to_json
     from gary.spec.domains import declared_domains
+    from gary.spec.limits import NAME
 
-    choice = ComposeSelection(([file] if file else []) + (files or []), env_files or (), profiles or (), name)
+    if services and take_over:
+        raise BadInput("--take-over cannot be combined with --service", hint="take over the whole project first")
+    if file and NAME.fullmatch(str(file)) and not file.exists():
+        hint = f"to deploy one service, run: {shell_command('gary deploy --service {}', str(file))}"
+        raise BadInput(f"cannot read the Compose file {file}: no such file", hint=hint)
+    named, selected = list(map(normalized_name, services or ())), list[str]()
+    choice = ComposeSelection(([file] if file else []) + (files or []), env_files or (), profiles or (), name, named)
     found = read_application(choice, client(context))
-    check_none_is_deployed(found, client(context))
+    if named:
+        from gary.cli.deploy.selected_services import select
+
+        found, selected = select(found, named, with_deps=not no_deps)
+    else:
+        check_none_is_deployed(found, client(context))
+    check_no_older_nodes(client(context), found.spec, is_partial=bool(named))
     found = found if build is False else with_own_tags(found, client(context))
     kept = images_to_keep(found.spec, keep_images or ())
     body: dict[str, object] = {"dry_run": dry_run, "replace": replace, "no_way_back": no_way_back}
     body |= {"take_over": take_over}
     body |= {"new_data": True} if new_data else {}  # Gary 0.17 rejects the field.
     body |= {"use_data": use_data} if use_data else {}
+    body |= {"services": selected} if selected else {}
     outcome = "interrupted; the dry run changed nothing" if dry_run else INTERRUPTED_CHANGE
     warned: list[str] = []
     with contextlib.ExitStack() as taking_over:
@@ -216,6 +239,7 @@ def deploy(
             answer = deploy_checking_tags(send, found, local_artifacts, dry_run=dry_run, yes=yes)
         edits = EditReport(client(context), bundle.copies)
         answer = edits.added_to(with_unsaved_data_warnings(answer, found))
+        answer = {**answer, "services": selected} if selected else answer
         shown = answer if verbose or dry_run or as_json else bundle.without_known_notes(answer)
         is_planned = dry_run or "waits_for" in answer
         print_changes(shown, as_json, dry_run=is_planned, warned=warned, with_members=verbose or detach)
@@ -226,7 +250,7 @@ def deploy(
             return
         if not dry_run and not detach:
             flags = {"--replace": replace, "--build": build, "--no-build": build is False}
-            flags |= {"--no-way-back": no_way_back, "--take-over": take_over}
+            flags |= {"--no-way-back": no_way_back, "--take-over": take_over, "--no-deps": no_deps}
             advice = f"To roll back, run: {shell_command('gary rollback {}', app)}"
             if answer["created"] or planned is not None:
                 advice = context.meta.get(

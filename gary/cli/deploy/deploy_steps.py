@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import time
 from collections.abc import Collection, Iterator
+from functools import partial
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -133,10 +134,14 @@ def wait_and_report(
     from gary.cli.status.verdict_output import verdict_word
 
     started, name = time.monotonic(), answer["name"]
+    subject, wait = name, partial(wait_until_converged, stamp=answer.get("stamp"), rollback_plan=rollback_plan)
+    if "services" in answer:
+        from gary.cli.deploy.selected_services import narrowed
+
+        subject = ", ".join(f"{name}/{service}" for service in answer["services"])
+        wait = partial(wait, narrowed=partial(narrowed, client, answer))
     with explain_ctrl_c("interrupted; the deploy continues in the cluster", name):
-        status = wait_until_converged(
-            client, name, answer["generation"], timeout_s, stamp=answer.get("stamp"), rollback_plan=rollback_plan
-        )
+        status = wait(client, name, answer["generation"], timeout_s)
     wait_for_replication(client, answer, timeout_s - (time.monotonic() - started))
     warn_about_networks(status)
     for line in (*replica_warnings(status), *copy_warnings(client, name, status)):
@@ -157,7 +162,7 @@ def wait_and_report(
     if verdict_word(status) == "stopped" and not as_json:
         print_stdout(f"{name}: stopped; to start it, run: {shell_command('gary start {}', name)}")
     elif not as_json:
-        print_stdout(f"{name}: whole, {counts} after {waited_s + time.monotonic() - started:.1f} s")
+        print_stdout(f"{subject}: whole, {counts} after {waited_s + time.monotonic() - started:.1f} s")
         print_stdout(*(f"  {line}" for line in published_lines(client, name, status)))
 
 

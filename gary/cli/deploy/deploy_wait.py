@@ -222,13 +222,14 @@ def wait_until_converged(
     *,
     stamp: str | None = None,
     rollback_plan: str = "",
+    narrowed: Callable[[StatusReply], StatusReply] = lambda status: status,
     clock: Callable[[], float] = time.monotonic,
     sleep: Callable[[float], None] = time.sleep,
 ) -> StatusReply:
     """Poll until ``app`` has converged at ``generation``, showing progress, and return the final status.
 
     Raises ``NotConverged`` with the causes, the running replicas and the ``rollback_plan`` hint. If the status becomes
-    unavailable, raises that error instead.
+    unavailable, raises that error instead. ``narrowed`` returns the part of a status that counts.
     """
     started = clock()
     watch = DeployWatch(generation, timeout_s, started, stamp)
@@ -236,8 +237,9 @@ def wait_until_converged(
     try:
         while True:
             answer = status_or_error(client, app)
-            status = None if isinstance(answer, GaryError) else answer
-            if status is not None:
+            status = None
+            if not isinstance(answer, GaryError):
+                status = answer = narrowed(answer)
                 view.update(status)
             progress = watch.judge(status, clock())
             if (

@@ -106,6 +106,7 @@ class DeployDetails(TypedDict, total=False):
     # Added by the client, except in a rollback
     left_edits: list[LeftEdits]
     # Added by the client
+    services: list[str]
     images: list[PinnedImage]
     moved_tags: list[MovedTag]
     has_large_files: bool

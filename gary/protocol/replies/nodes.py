@@ -34,6 +34,7 @@ class NodeRow(TypedDict):
     name: str
     address: str
     status: str
+    version: NotRequired[str]
     missed_by: list[str]
     conditions: dict[str, bool] | None
     problems: list[ProblemRow]

@@ -31,10 +31,24 @@ from gary.spec.hostnames import stated_hostnames, without_hostnames
 if TYPE_CHECKING:
     from gary.protocol.replies.deploy import DeployReply
 
+_RETRIES = 3
+
 
 async def deploy(here: CommandedNode, command: Command, granted: Deployment | None = None) -> DeployReply:
     """Create or update a deployment. An operator can only update the one for which its key is ``granted``."""
-    return await deploy_spec(here, command, parse_spec(command, granted), granted)
+    spec = parse_spec(command, granted)
+    for _ in range(_RETRIES if command["services"] else 0):  # Somebody may deploy another service meanwhile.
+        before = _state_of(here, spec.name).effective
+        try:
+            return await deploy_spec(here, command, spec, granted)
+        except CommandError as error:
+            if error.code is not ErrorCode.CONFLICT or _state_of(here, spec.name).effective == before:
+                raise
+    return await deploy_spec(here, command, spec, granted)
+
+
+def _state_of(here: CommandedNode, name: str) -> State:
+    return State() if (found := held(here, here.enrolment.id_of(name))) is None else found.state
 
 
 async def deploy_spec(here: CommandedNode, command: Command, spec: Spec, granted: Deployment | None) -> DeployReply:
@@ -44,6 +58,10 @@ async def deploy_spec(here: CommandedNode, command: Command, spec: Spec, granted
     spec = await with_external_secrets(here, command, spec)
     id, is_restore = here.enrolment.id_of(spec.name), command.operation is ops.RESTORE
     hostnames, spec = stated_hostnames(spec), without_hostnames(spec)
+    if command.arguments.get("services"):
+        from gary.core.commands.deploy.selected_services import with_other_services
+
+        spec = with_other_services(here, command, _state_of(here, spec.name), spec)
     if (drill := _drill_to_deploy(here, spec.name, granted)) is not None:
         from gary.core.commands.deploy.to_drill import deploy_to_drill
 
@@ -103,8 +121,7 @@ async def deploy_spec(here: CommandedNode, command: Command, spec: Spec, granted
 
 
 def _drill_to_deploy(here: CommandedNode, name: str, granted: Deployment | None) -> Deployment | None:
-    found = held(here, here.enrolment.id_of(name))
-    return still_to_deploy(here, name, granted) if found is not None and found.state.drill else None
+    return still_to_deploy(here, name, granted) if _state_of(here, name).drill else None
 
 
 def _check_network_keys_included(spec: Spec, command: Command) -> None:

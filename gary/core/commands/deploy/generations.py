@@ -23,7 +23,7 @@ from gary.core.deployments.containers.hostnames import set_hostnames
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.generations.generation_clocks import clock_for
+from gary.core.deployments.generations.generation_clocks import SOME_SERVICES, clock_for
 from gary.core.deployments.generations.history import add_generation
 from gary.core.deployments.generations.history_records import Cause
 from gary.core.deployments.generations.releases import automatic_rollbacks
@@ -137,12 +137,17 @@ async def update(
 ) -> DeployReply:
     """Save ``spec`` as the deployment's next generation (version), unless nothing changed or this is a dry run."""
     spec = await permitted(here, command, deployment, spec)
-    state, now = deployment.state, here.clock.now
+    state, now, action = deployment.state, here.clock.now, _action(command)
+    if action == SOME_SERVICES:
+        from gary.core.commands.deploy.selected_services import keeping_other_services
+
+        spec = keeping_other_services(command, state, spec)
     assert state.spec is not None
     assert state.effective is not None
     # Deploying an unchanged spec retries the replicas that are failing or have failed permanently.
     spec = without_used_directories(state, spec)
-    done_jobs = tuple(rollback["done_jobs"]) if rollback else still_done(state, command.operation.name, spec)
+    named = command.arguments.get("services") or state.services
+    done_jobs = tuple(rollback["done_jobs"]) if rollback else still_done(state, action, spec, named)
     if hooks := due_hooks(state.spec, spec).difference(done_jobs):
         with refusing_bad_specs():
             spec = restarted(spec, hooks, here.random_hex(MARK_SIZE_BYTES))
@@ -160,10 +165,9 @@ async def update(
     if not is_new:
         return await _when_durable(here, deployment, deployment.document.replica.heads()[0], planned, command)
     check_not_expelled(here)
-    clock = clock_for(command.operation.name, state, here.clock.wall_s())
+    clock = clock_for(action, state, here.clock.wall_s())
     generation = Generation(state.effective.instance, clock, here.node)
     draft = deployment.document.draft()
-    named = command.arguments.get("services") or state.services
     add_generation(draft, state, deployment.view(), generation, spec, _cause(here, command), named, done_jobs)
     assign_found(draft, spec.name, seeding.homes, seeding.read_volumes)
     record_locations(draft, seeding.locations, generation.clock)
@@ -186,13 +190,17 @@ def _differs(old: Spec, new: Spec) -> bool:
     return kept != old or not allowed.issubset(old.new_directories)
 
 
+def _action(command: Command) -> str:
+    return SOME_SERVICES if command.operation is ops.DEPLOY and command["services"] else command.operation.name
+
+
 def _cause(here: CommandedNode, command: Command) -> Cause:
     key = command.operator
     if not key and command.arguments.get("operator"):
         with contextlib.suppress(CommandError):  # An update does not need the credential, so it may be invalid.
             key = parse_credential(command).key
     host = here.cluster.display_name(command.asker or here.node)
-    return Cause(command.operation.name, host, int(here.clock.wall_s()), key.hex())
+    return Cause(_action(command), host, int(here.clock.wall_s()), key.hex())
 
 
 async def _when_durable(

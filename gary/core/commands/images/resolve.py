@@ -70,11 +70,16 @@ async def resolve(
         kept = kept_in(given.get("kept") or {})
     if not is_dry_run:
         check_not_expelled(here)
+    if selected := given.get("services"):
+        from gary.core.commands.deploy.selected_services import with_other_services
+
+        spec = with_other_services(here, command, State() if deployment is None else deployment.state, spec)
+    own = tuple(service for service in spec.services if not selected or service.name in selected)
     if deployment is not None:
         check_name_available(deployment, spec, command)
     if command.operation is ops.RESOLVE and not (deployment and deployment.state.drill):
         await check_network_names(here, command, None if deployment is None else deployment.state.spec, spec)
-    image_requests = _image_requests(here, spec, deployment)
+    image_requests = _image_requests(here, replace(spec, services=own), deployment)
     id, members = here.enrolment.id_of(spec.name), members_with_engine(here, deployment)
     context = LookupContext(here, id, members, "" if command.asker else here.node, is_dry_run, command.send)
     state = State() if deployment is None else deployment.state
@@ -106,7 +111,8 @@ async def resolve(
     if spec.backup or any(service.replicate for service in spec.services):
         from gary.core.commands.images.uncovered_data import check_replicated_data, uncovered_data_warnings
 
-        check_replicated_data(state, spec, resolution.declared, is_dry_run=is_dry_run)
+        checked = tuple(each if each in own else replace(each, replicate=None) for each in spec.services)
+        check_replicated_data(state, replace(spec, services=checked), resolution.declared, is_dry_run=is_dry_run)
         if warnings := uncovered_data_warnings(state, spec, resolution.declared):
             answer["warnings"] = warnings
     if found.get("under_compose"):

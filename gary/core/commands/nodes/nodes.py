@@ -81,6 +81,7 @@ def _describe(here: CommandedNode, member: Member, problems: list[ProblemRow]) -
         "name": here.cluster.display_name(member.node),
         "address": member.address,
         "status": member.status.value,
+        "version": "" if profile is None else profile.version,
         "missed_by": [here.cluster.display_name(node) for node in missed_by],
         "conditions": _conditions(here, member, problems),
         "problems": problems,

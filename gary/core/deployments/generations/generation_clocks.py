@@ -16,7 +16,9 @@ from gary.core.deployments.documents.state import State
 from gary.model.identity import Generation, next_clock
 
 _MILLISECOND: Final = 1 << 16
-_STEPS: Final = {"secret": _MILLISECOND >> 6, "rollback": _MILLISECOND}
+SOME_SERVICES: Final = "deploy --service"
+"""The action of a deploy that takes the other services from the node's own spec."""
+_STEPS: Final = {"secret": _MILLISECOND >> 6, "rollback": _MILLISECOND, SOME_SERVICES: _MILLISECOND}
 _COMMAND_STEP: Final = 8 * _MILLISECOND
 """The least step of a deploy, and of a command's time. It matters on a host whose clock is behind."""
 WHOLE_SPECS: Final = ("deploy", "restore")

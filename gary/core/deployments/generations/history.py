@@ -57,7 +57,7 @@ def add_generation(
     _fix_numbers(draft, state, generation.instance)
     if spec.services:
         ended = Outcome.UNKNOWN if state.effective is None else current_outcome(state, view, is_replaced=True)
-        done = done_jobs or still_done(state, cause.action, spec)
+        done = done_jobs or still_done(state, cause.action, spec, named)
         changes, is_unsteady = summary(state.spec, spec), bool(unsteady_versions(state, cause.at_s))
         draft.record_history(HistoryRecord(generation, cause, changes, state.effective, ended, done, is_unsteady))
     if state.spec is not None:

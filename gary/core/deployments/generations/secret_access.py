@@ -16,6 +16,7 @@ from typing import Final
 
 from gary.core.deployments.documents.membership_proofs import digest
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.generations.generation_clocks import SOME_SERVICES
 
 SEED_SIZE_BYTES: Final = 16
 _PREFIX_LENGTH: Final = 8
@@ -54,10 +55,10 @@ class SecretAccess:
         if keys := self.lost_operators(application):
             return f"its key {keys[0]} has lost access to the secret; revoke that key here too, and deploy again"
         # A user who has lost access may have passed the application on to any other key, or left code in it.
-        deployers = {
-            record.cause.operator for record in application.history.values() if record.cause.action == "deploy"
-        }
-        managers = {*deployers, *(key.hex() for _, key in application.grants)}
+        causes = [record.cause for record in application.history.values()]
+        deployers = {cause.operator for cause in causes if cause.action == "deploy"}
+        managers = {cause.operator for cause in causes if cause.action in ("deploy", SOME_SERVICES)}
+        managers.update(key.hex() for _, key in application.grants)
         if token in self.tokens or managers.isdisjoint(key.hex() for key in self._lost_since(token)):
             return ""
         valid = [key for key in application.operators if self.may_deploy(key, application)]

@@ -7,8 +7,10 @@ without running them. Later generations repeat those names, until a deploy or a 
 
 from __future__ import annotations
 
+from collections.abc import Container
+
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.generations.generation_clocks import WHOLE_SPECS
+from gary.core.deployments.generations.generation_clocks import SOME_SERVICES, WHOLE_SPECS
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.model.identity import Slot, service_of
 from gary.spec import Spec, fingerprint
@@ -24,7 +26,7 @@ def jobs_not_to_repeat(spec: Spec) -> tuple[str, ...]:
     return tuple(job.name for job in jobs if job.name not in repeated)
 
 
-def still_done(state: State, action: str, spec: Spec) -> tuple[str, ...]:
+def still_done(state: State, action: str, spec: Spec, named: Container[str]) -> tuple[str, ...]:
     """Return the done jobs of the current generation that stay so when ``action`` derives ``spec`` from it."""
     if action in (*WHOLE_SPECS, "rollback"):
         return ()
@@ -33,6 +35,7 @@ def still_done(state: State, action: str, spec: Spec) -> tuple[str, ...]:
         new.name
         for old, new in pairs
         if old and new and fingerprint(old) == fingerprint(new) and not is_restarted_since(old, new)
+        if action != SOME_SERVICES or new.name not in named
         if as_started(new).replicas <= as_started(old).replicas
     )
 
