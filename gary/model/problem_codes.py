@@ -47,7 +47,7 @@ class ProblemCode(StrEnum):
     DISK_SATURATED = "disk_saturated"
     """A host that runs a replica has had a [saturated disk](#overloads) within the last minute."""
     CRASH_LOOP = "crash_loop"
-    """A replica [keeps crashing](../operating/updates.md#crash-loops), even if it runs at the moment."""
+    """A replica has [crashed three times](../operating/updates.md#crash-loops), even if it runs at the moment."""
     REPLICA_FAILING = "replica_failing"
     """A replica fails, is paused, or was [stopped by hand](../operating/containers.md#stop-a-container-with-docker)."""
     REPLICA_NOT_HEALTHY = "replica_not_healthy"
@@ -101,7 +101,9 @@ class ProblemCode(StrEnum):
     SECOND_INSTANCE_SUSPECTED = "second_instance_suspected"
     """Another container has the service's [image, command and data](../operating/containers.md#a-second-instance)."""
     WRITES_OUTSIDE_MOUNTS = "writes_outside_mounts"
-    """A replicated container keeps changing [files that no copy has](../operating/data.md#files-outside-the-mounts)."""
+    """A replicated container keeps changing [files that no copy has](../operating/data.md#files-outside-the-mounts).
+    Gary takes about 30 minutes to find that.
+    """
     PROMOTION_NEEDED = "promotion_needed"
     """Replicated data is not served until a host returns, or you run `gary promote`. There is a message only if no
     other node votes, or with `partition: hold`.
@@ -131,7 +133,7 @@ class ProblemCode(StrEnum):
     DRILL_FAILED = "drill_failed"
     """The last [drill](../operating/drills.md) from a copy or from a backup has failed. One that passes ends this."""
     CERTIFICATE_MISSING = "certificate_missing"
-    """The proxy has not got a domain's [certificate](../operating/https.md#fix-a-certificate)."""
+    """For three minutes, the proxy has lacked a domain's [certificate](../operating/https.md#fix-a-certificate)."""
     CERTIFICATE_EXPIRING = "certificate_expiring"
     """The proxy has not renewed a domain's certificate."""
     CERTIFICATE_EXPIRED = "certificate_expired"

@@ -45,7 +45,7 @@ CONTAINERS = (
     Row(
         "finished programs",
         "`gary deploy` and `gary scale` do not run an unchanged program again once it [has "
-        "finished](concepts.md#containers-that-exit).",
+        "finished](operating/jobs.md#containers-that-exit).",
         "A deploy is safe to repeat.",
         excuses=(excuses.finished_program,),
     ),
@@ -80,7 +80,7 @@ CONTAINERS = (
     ),
     Row(
         "`pre_start`",
-        "A hook is a [job](concepts.md#jobs). While it runs, the old version of a service without data keeps "
+        "A hook is a [job](operating/jobs.md). While it runs, the old version of a service without data keeps "
         "running. A hook does not see the service's `tmpfs` or its image's volumes, and the service cannot list "
         "anonymous volumes. `gary start` after `docker stop` runs no hook.",
         "An update needs no downtime, so the new container does not exist yet.",
