@@ -94,7 +94,7 @@ CONTAINERS = (
     ),
     Row(
         "`pull_policy`",
-        "By default each deploy [resolves the tag again](operating/images.md), and all replicas run that image.",
+        "By default each deploy [resolves the tag again](reference/updates.md), and all replicas run that image.",
         "Hosts may have different images under one tag.",
     ),
     Row(
@@ -310,7 +310,7 @@ SWARM = (
     Row("keys that Swarm ignores", "Gary applies `depends_on`, `privileged`, `devices`, `network_mode` and others."),
     Row(
         "scheduled jobs",
-        "Compose and Swarm ignore [`x-gary.schedule`](operating/schedules.md), and start the service at once.",
+        "Compose and Swarm ignore [`x-gary.schedule`](operating/jobs.md), and start the service at once.",
         excuses=(excuses.scheduled_job,),
     ),
     Row("GPUs", "Gary requests GPUs from the engine but does not reserve them, so two services may get the same GPU."),
