@@ -15,7 +15,7 @@ IGNORE_CERTIFICATES: Final = "gary.ignore-certificates"
 """The service label that lists the domains whose certificates are not checked."""
 _OWN: Final = "gary_"
 """Begins the name of each router that ``x-gary.domain`` adds."""
-_UNAVAILABLE_PRIORITY, _WILDCARD_PRIORITY = -1, -2
+_UNAVAILABLE_PRIORITY, _WILDCARD_PRIORITY = -1, -200
 """Traefik tries the highest priority first, and the default is positive. So a wildcard gets only unused names."""
 _DOMAIN: Final = re.compile(r"(?=.{1,253}$)(\*\.)?([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)+[a-z][a-z0-9-]{0,61}[a-z0-9]")
 _RULE: Final = re.compile(r"traefik\.(?:http|tcp)\.routers\.([^.]+)\.rule", re.IGNORECASE)
@@ -40,30 +40,33 @@ def is_wildcard(domain: str) -> bool:
 
 
 def domain_labels(domains: Sequence[str], port: int | None) -> dict[str, str]:
-    """Each domain has its own router and certificate, so that one with a wrong DNS record affects no other."""
-    labels = {"traefik.enable": "true"}
-    for domain in domains:
-        labels |= _router(_OWN, domain, _WILDCARD_PRIORITY if is_wildcard(domain) else 0)
+    labels = {"traefik.enable": "true", **dict(_routers(_OWN, domains))}
     if port is not None:
         labels[f"traefik.http.services.{_OWN}{_key(domains[0])}.loadbalancer.server.port"] = str(port)
     return labels
 
 
-def unavailable_labels(domains: Iterable[str]) -> dict[str, str]:
+def unavailable_labels(domains: Sequence[str]) -> dict[str, str]:
     """Return the labels with which an exited container makes Traefik answer 503 for ``domains``.
 
     Its routers have names of their own, because Traefik drops a router that is defined twice.
     """
-    labels = {"traefik.enable": "true", "traefik.docker.allownonrunning": "true"}
-    for domain in domains:
-        priority = _WILDCARD_PRIORITY - 1 if is_wildcard(domain) else _UNAVAILABLE_PRIORITY
-        labels |= _router("gary-unavailable_", domain, priority)
-    return labels
+    routers = _routers("gary-unavailable_", domains, _UNAVAILABLE_PRIORITY)
+    return {"traefik.enable": "true", "traefik.docker.allownonrunning": "true", **dict(routers)}
 
 
-def _router(prefix: str, domain: str, priority: int) -> dict[str, str]:
-    router = f"traefik.http.routers.{prefix}{_key(domain)}"
-    return {f"{router}.rule": f"Host(`{domain}`)", **({f"{router}.priority": str(priority)} if priority else {})}
+def _routers(prefix: str, domains: Sequence[str], priority: int = 0) -> Iterator[tuple[str, str]]:
+    """Each domain has its own router and certificate, so that one with a wrong DNS record affects no other.
+
+    ``example.com`` joins ``*.example.com``, because separate challenges would overwrite each other's DNS record. A
+    longer wildcard comes first, so that no shorter one takes the name that has joined it.
+    """
+    for domain in (each for each in domains if f"*.{each}" not in domains):
+        router, parent = f"traefik.http.routers.{prefix}{_key(domain)}", domain.removeprefix("*.")
+        names = dict.fromkeys(each for each in (domain, parent) if each in domains)
+        yield f"{router}.rule", " || ".join(f"Host(`{name}`)" for name in names)
+        if own := _WILDCARD_PRIORITY + domain.count(".") if is_wildcard(domain) else priority:
+            yield f"{router}.priority", str(own)
 
 
 def _key(domain: str) -> str:

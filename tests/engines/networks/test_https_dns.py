@@ -73,9 +73,9 @@ def test_a_wildcard_serves_only_unused_names_and_the_record_follows_the_proxy(ho
     first.engine.import_image(image_archive("nsupdate"), "alpine:3.22", above=[empty_script("bin/apk")])
 
     def page(name):
-        ip = look_up(internet, EDGE)
+        ip, domain = look_up(internet, EDGE), "example.com" if name == "parent" else f"{name}.example.com"
         try:
-            with contextlib.closing(Browser(internet, ip, f"{name}.example.com", acme.root, 1.0)) as browser:
+            with contextlib.closing(Browser(internet, ip, domain, acme.root, 1.0)) as browser:
                 return browser.get().split()[0]
         except (OSError, http.client.HTTPException) as error:
             return repr(error)
@@ -92,7 +92,8 @@ def test_a_wildcard_serves_only_unused_names_and_the_record_follows_the_proxy(ho
         options = ["--address", EDGE, "--claim", str(claim), "--dns", from_guide(r"\$ gary https --dns (\w+)")]
         set_secret(first, "tsig_key", keys["shop"])
         assert "gary secret set acme_rfc2136 < FILE" in first.agent.run("https", *options).talk
-        set_secret(first, "acme_rfc2136", from_guide(r"\$ cat acme.env\n(.*?)\$").replace("=SECRET", f"={secret}"))
+        settings = from_guide(r"\$ cat acme.env\n(.*?)\$").replace("=SECRET", f"={secret}")
+        set_secret(first, "acme_rfc2136", f"{settings}RFC2136_SEQUENCE_INTERVAL=2")  # The default is a minute.
         done = first.agent.run("https", *options)
         print(done.output, done.talk)
         assert (done.exit_code, f"CNAME {EDGE}." in done.output) == (0, True)
@@ -101,8 +102,8 @@ def test_a_wildcard_serves_only_unused_names_and_the_record_follows_the_proxy(ho
 
         hosts.deploy(first, site("a", "a.example.com"))  # Its rule is as long as the wildcard's.
         wait_for(a="a")
-        hosts.deploy(first, site("tenants", "*.example.com"))
-        wait_for(a="a", other="tenants")
+        hosts.deploy(first, site("tenants", "example.com", "*.example.com"))
+        wait_for(a="a", other="tenants", parent="tenants")
         first.agent.gary("stop", "a")
         wait_for(a="503", other="tenants")
         first.agent.gary("start", "a")
@@ -121,7 +122,7 @@ def test_a_wildcard_serves_only_unused_names_and_the_record_follows_the_proxy(ho
             PATIENCE_S,
             "Gary has seen the wildcard certificate",
         )
-        assert secret not in first.agent.run("logs", "edge").output
+        assert [text for text in (secret, "Unable to obtain") if text in first.agent.run("logs", "edge").output] == []
 
         saved_at = time.monotonic()
 

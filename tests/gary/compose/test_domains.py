@@ -13,7 +13,7 @@ from gary.compose import ComposeErrors, load
 from gary.core.commands.deploy.client_notes import client_notes
 from gary.core.deployments.scheduling.placement import ignores_drain
 from gary.spec import Network
-from gary.spec.domains import checked_domain, declared_domains, domain_labels, domains_in
+from gary.spec.domains import checked_domain, declared_domains, domain_labels, domains_in, unavailable_labels
 from gary.spec.name_clashes import AttachedService, clash_warnings
 from gary.spec.routing_labels import label_remarks
 
@@ -82,6 +82,32 @@ def test_an_accepted_domain_is_the_only_name_in_its_rule(written):
     with contextlib.suppress(ValueError):
         name = checked_domain(written)
         assert domains_in(domain_labels([name], 80).items()) == {name} == {checked_domain(name)}
+
+
+_NAMES = st.lists(st.sampled_from(["a.org", "*.a.org", "b.a.org", "*.b.a.org", "c.b.a.org"]), unique=True)
+
+
+@given(_NAMES, st.data())
+def test_a_name_reaches_its_owner_and_not_a_wildcard_also_while_the_owner_is_down(names, data):
+    owners = {name: data.draw(st.sampled_from(["shop", "blog", "down"])) for name in names}
+    routes = []
+    for owner in set(owners.values()):
+        own = [name for name in names if owners[name] == owner]
+        labels = unavailable_labels(own) if owner == "down" else domain_labels(own, None)
+        for key, rule in (label for label in labels.items() if label[0].endswith(".rule")):
+            priority = int(labels.get(key.replace(".rule", ".priority"), len(rule)))  # The default is Traefik's.
+            routes.append((priority, owner, domains_in([(key, rule)])))
+    for name in (name for name in names if "*" not in name):
+        matching = [route for route in routes if route[2] & {name, f"*.{name.partition('.')[2]}"}]
+        assert {owner for priority, owner, _ in matching if priority == max(matching)[0]} == {owners[name]}
+
+
+def test_a_wildcard_and_its_parent_share_one_certificate():
+    (web,) = parse({"domain": ["example.com", "*.example.com"]}).services
+    assert [rule for key, rule in web.labels if key.endswith(".rule")] == [
+        "Host(`*.example.com`) || Host(`example.com`)"
+    ]
+    assert declared_domains(web) == ["*.example.com", "example.com"]
 
 
 @pytest.mark.parametrize(("options", "addresses"), [([], ()), (["--address", "fd00::1"], ("fd00::1",))])
