@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import posixpath
 import re
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Final
 
+from gary.spec.backups import Backup
 from gary.spec.files import File, FileKind, Payload
 from gary.spec.limits import INLINE_BYTES_MAX
 
@@ -19,6 +20,8 @@ PASSWORD: Final = "RESTIC_PASSWORD"
 SSH_KEY: Final = "SSH_PRIVATE_KEY"
 SSH_HOSTS: Final = "SSH_KNOWN_HOSTS"
 CERTIFICATE: Final = "CA_CERTIFICATE"
+_LENT: Final = "gary.backup-of."
+"""Begins the name of the secret in ``lent`` settings. The name of the original follows."""
 
 _HOST: Final = r"(?:[A-Za-z0-9](?:[A-Za-z0-9._-]{0,251}[A-Za-z0-9])?|\[[0-9A-Fa-f:.]{2,45}\])"
 _USER: Final = r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,63}"
@@ -97,6 +100,16 @@ def secret_file(name: str, *, external: str = "", value: bytes | None = None) ->
     """Return the ``secret`` of an application's backup settings."""
     payload = None if value is None else Payload.of(value)
     return File(FileKind.SECRET, name, f"/{name}", payload=payload, external=external)
+
+
+def lent(backup: Backup, original: str) -> Backup:
+    """Return the settings through which a duplicate of ``original`` reads its restore. They make no backups."""
+    return Backup(backup.repository, replace(backup.secret, name=_LENT + original, external="", origin=""))
+
+
+def lender_of(backup: Backup | None) -> str:
+    """Return the application that has ``lent`` these settings, or an empty string."""
+    return backup.secret.name.removeprefix(_LENT) if backup and backup.secret.name.startswith(_LENT) else ""
 
 
 def repository(address: str, secret: bytes) -> Repository:

@@ -81,6 +81,7 @@ def backups(
 @subcommand(
     "gary restore shop --dry-run",
     "gary restore shop --backup 3fa9c2d1",
+    "gary restore shop --name shop-staging",
     "gary restore shop/db --snapshot 9c41e07b",
     "gary restore shop --repository s3:s3.example.com/backups/shop --secret-file backup.env",
 )
@@ -97,6 +98,17 @@ def restore(
         str | None,
         typer.Option(
             "--snapshot", metavar="ID", help="Take a replicated service back to this snapshot, from 'gary snapshots'."
+        ),
+    ] = None,
+    new_name: Annotated[
+        str | None,
+        typer.Option(
+            "--name",
+            metavar="NAME",
+            help=(
+                "Restore into this application, and leave APP alone. It gets APP's data and secrets, but no ports, "
+                "domains, schedules or backups, and cannot connect out until you deploy to it."
+            ),
         ),
     ] = None,
     repository: RepositoryAddress = None,
@@ -129,13 +141,20 @@ def restore(
     """
     from gary.cli.backups.after_restore import missing_steps
     from gary.cli.backups.backup_output import plan_lines, restored_lines
-    from gary.cli.backups.backup_steps import begin_restore, finish_restore, repository_arguments, result_of
+    from gary.cli.backups.backup_steps import (
+        as_duplicate,
+        begin_restore,
+        finish_restore,
+        repository_arguments,
+        result_of,
+    )
+    from gary.spec.limits import NAME, NAME_RULE
 
     if snapshot is not None:
         from gary.cli.replication.replication_steps import restore_snapshot
 
-        if id or repository or secret_file or replace:
-            raise BadInput("--snapshot cannot be used with --backup, --repository, --secret-file or --replace")
+        if id or repository or secret_file or replace or new_name is not None:
+            raise BadInput("--snapshot cannot be used with --backup, --name, --repository, --secret-file or --replace")
         wait_s = None if detach else timeout_s
         restore_snapshot(
             client(context), *split_service(app), snapshot, wait_s, is_dry_run=dry_run, asks=not yes, as_json=as_json
@@ -145,12 +164,19 @@ def restore(
         message = f"invalid name {app!r}: expected an application, because a backup is restored as a whole"
         raise BadInput(message, hint="to take one replicated service back, add --snapshot ID; see 'gary snapshots'")
     agent, name = client(context), app.lower()
+    if new_name is not None and (new_name == name or not NAME.fullmatch(new_name)):
+        raise BadInput(f"invalid --name {new_name!r}: expected {NAME_RULE}, other than {name}")
     arguments = {**repository_arguments(repository, secret_file), "id": id}
     items = agent.use_backups(ops.READ_BACKUP, name, arguments)
     found = result_of(items, lambda item: item if "spec" in item else None, is_quiet=as_json)
-    shown = {key: value for key, value in found.items() if key not in ("spec", "content")}
+    found["released"] = [] if new_name else found["released"]
+    lines, notes = plan_lines(found), list[str]()
+    if new_name:
+        (found, notes), name = as_duplicate(agent, found, new_name), new_name
+        found["left_out"] += notes
+    shown = {key: value for key, value in found.items() if key not in ("spec", "content", "can_duplicate")}
     if not as_json:
-        print_stdout(*plan_lines(found))
+        print_stdout(*lines, *notes)
     if not dry_run:
         if found["exists"] and not (yes or as_json):
             confirm(f"Stop {name}, set its data aside, and go back to this backup?")

@@ -14,10 +14,11 @@ from gary.cli.exit_codes import BadInput, NotConverged
 from gary.cli.status.replica_table import problem_lines
 from gary.cli.terminal import print_stderr, print_warnings, progress_steps
 from gary.model.errors import CommandError, ErrorCode, GaryError
+from gary.model.versions import UPGRADE_GUIDE
 from gary.protocol import operations as ops
 from gary.spec import external, from_stored_json, to_json
 from gary.spec.limits import INLINE_BYTES_MAX
-from gary.spec.repositories import repository
+from gary.spec.repositories import lender_of, repository
 from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
@@ -70,6 +71,25 @@ def _step_in(item: StreamItem) -> str | None:
     return item.get("progress")
 
 
+def as_duplicate(agent: Client, found: ReadBackupReply, name: str) -> tuple[ReadBackupReply, list[str]]:
+    """Return ``found`` as a backup of the application ``name``, and notes. Raises ``CommandError``."""
+    from gary.core.commands.backups.duplicates import duplicate
+
+    cannot, status = f"cannot restore {found['name']} as {name}", None
+    if not found.get("can_duplicate"):
+        raise CommandError(ErrorCode.REFUSED, f"{cannot}: all nodes need Gary 0.18 for that", UPGRADE_GUIDE)
+    try:
+        status = agent.call(ops.STATUS, app=name)
+    except CommandError as error:
+        if error.code is not ErrorCode.NOT_FOUND:
+            raise
+    if status is not None and "backup" in status:
+        message = f"{cannot}: that application has backups of its own, which would end"
+        raise CommandError(ErrorCode.REFUSED, message, "choose another name, or first deploy it without x-gary.backup")
+    (spec, notes), exists = duplicate(from_stored_json(found["spec"]), name), status is not None
+    return {**found, "name": name, "exists": exists, "pauses_schedule": False, "spec": to_json(spec)}, notes
+
+
 def begin_restore(agent: Client, found: ReadBackupReply, *, replaces: bool, is_quiet: bool) -> DeployReply:
     """Create the external secrets that the cluster lacks, and deploy the spec of a backup. Return the response."""
     name, spec = found["name"], from_stored_json(found["spec"])
@@ -100,14 +120,18 @@ def finish_restore(
     agent: Client, found: ReadBackupReply, answer: DeployReply, timeout_s: float, *, as_json: bool
 ) -> RestoreStatus:
     """Wait until all data is back, however long that takes, and then as for a deploy. Return the last state."""
-    app, started = answer["name"], time.monotonic()
+    app, started, spec = answer["name"], time.monotonic(), from_stored_json(found["spec"])
+    original = lender_of(spec.backup)
+    again = shell_command("gary restore {} {}", original or app, {"--name": app} if original else {})
     with explain_ctrl_c("interrupted; the restore continues in the cluster", app):
-        restore = _wait_for_data(agent, app, found["spec"]["restore"]["id"], answer["generation"], is_quiet=as_json)
+        restore = _wait_for_data(
+            agent, app, found["spec"]["restore"]["id"], answer["generation"], again, is_quiet=as_json
+        )
     wait_and_report(agent, answer, timeout_s, as_json, "", waited_s=time.monotonic() - started)
     return restore
 
 
-def _wait_for_data(agent: Client, app: str, id: str, generation: int, *, is_quiet: bool) -> RestoreStatus:
+def _wait_for_data(agent: Client, app: str, id: str, generation: int, again: str, *, is_quiet: bool) -> RestoreStatus:
     view, fine_at = ProgressLines(), time.monotonic()
     while True:
         status, is_stuck = status_or_error(agent, app), time.monotonic() > fine_at + STUCK_S
@@ -120,7 +144,7 @@ def _wait_for_data(agent: Client, app: str, id: str, generation: int, *, is_quie
         elif not restore["waiting"]:
             return restore
         elif restore["failures"] or is_stuck:
-            raise _failed(app, status, restore)
+            raise _failed(app, status, restore, again)
         else:
             if not is_quiet:
                 view.update(status)
@@ -130,13 +154,13 @@ def _wait_for_data(agent: Client, app: str, id: str, generation: int, *, is_quie
         time.sleep(POLL_S)
 
 
-def _failed(app: str, status: StatusReply, restore: RestoreStatus) -> NotConverged:
+def _failed(app: str, status: StatusReply, restore: RestoreStatus, again: str) -> NotConverged:
     failures = restore["failures"]
     causes = [f"{row['slot']} on {row['node_name']}: {row['reason']}" for row in failures]
     causes += [f"{slot} needs a host of its own; add one" for slot in restore["needs_host"]]
     advice = f"The agents keep trying. To follow them: {shell_command('gary status {} --watch', app)}"
     if not all(row["is_retried"] for row in failures):
-        advice = f"Gary has given up the load. Remove the cause, then run: {shell_command('gary restore {}', app)}"
+        advice = f"Gary has given up the load. Remove the cause, then run: {again}"
     remove = shell_command("gary remove {}", app)
     way_back = f"To give up, run '{remove}' and deploy again; the services start with the data that is then in place."
     waiting = ", ".join(restore["waiting"])

@@ -16,7 +16,7 @@ from gary.core.tasks import Future
 from gary.model.identity import DeploymentId, Slot
 
 if TYPE_CHECKING:
-    from gary.core.backups.part_sources import DrillPartSource
+    from gary.core.backups.part_sources import DrillPartSource, PartSource
     from gary.core.backups.work import BackupWork
 
 
@@ -111,7 +111,7 @@ class BackupManager:
     def look_soon(self, deployment: DeploymentId) -> None:
         held = self._node.deployments.get(deployment)
         is_known = deployment in self._work or deployment in self.drill_sources
-        if is_known or (held is not None and (backup_of(held.state) is not None or held.state.drill is not None)):
+        if is_known or (held is not None and (backup_of(held.state) is not None or held.state.original)):
             self._touched[deployment] = None
 
     def consider(self) -> None:
@@ -121,7 +121,7 @@ class BackupManager:
         for id in touched:
             deployment = self._node.deployments.get(id)
             backup = None if deployment is None else backup_of(deployment.state)
-            source = None if deployment is None or deployment.state.is_removed else self.drill_sources.get(id)
+            source = None if deployment is None or deployment.state.is_removed else self._source_for(deployment)
             if id in self._work and (not (backup or source) or self._work[id].deployment is not deployment):
                 self._work.pop(id).end()
             if deployment is not None and backup is not None:
@@ -133,6 +133,15 @@ class BackupManager:
                 self._node.evaluate(id)
             if deployment is not None and deployment.state.drill is not None:
                 self._watch_disk(deployment)
+
+    def _source_for(self, deployment: Deployment) -> PartSource | None:
+        """Return where a drill or a duplicate reads its restore."""
+        state = deployment.state
+        if state.drill or not state.original or state.spec is None or state.spec.backup is None:
+            return self.drill_sources.get(deployment.id)
+        from gary.core.backups.part_sources import LentRepository
+
+        return LentRepository(deployment, state.spec.backup)
 
     def _watch_disk(self, instance: Deployment) -> None:
         from gary.core.backups.drills.disk_guard import watch_disk

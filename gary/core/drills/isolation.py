@@ -1,13 +1,13 @@
 """Turn the spec of an application into that of its drill, which can harm neither the original nor the outside.
 
-A service is rebuilt from the fields in ``KEPT`` and those that ``_isolated`` rewrites. Every other field gets its
+A service is rebuilt from the fields in ``KEPT`` and those that ``cut_off`` rewrites. Every other field gets its
 default, also one that is added later. A service that needs its host is left out. Isolating twice changes nothing.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -73,10 +73,8 @@ class Isolated:
 
 def isolate(spec: Spec, drill: Drill) -> Isolated:
     """Return ``spec`` as ``drill`` runs it, possibly without any service. ``Spec.restore`` stays as it is."""
-    mounts = OwnMounts(spec.services, drill)
-    reasons = {each.name: reason for each in spec.services if (reason := _obstacle(spec, each, mounts))}
-    for each in (each for each in spec.services if each.network_of in reasons):
-        reasons.setdefault(each.name, f"it uses the network of {each.network_of}, which is left out")
+    mounts = OwnMounts(spec.services, drill.path_prefix, f"{drill.token}-", drill.owns)
+    reasons = left_out_services(spec, mounts)
     kept = [each for each in spec.services if each.name not in reasons]
     services, renamed, copies = list[Service](), dict[Slot, Slot](), _data_copies(spec, drill)
     for service in kept:
@@ -87,19 +85,30 @@ def isolate(spec: Spec, drill: Drill) -> Isolated:
             copy = (index - 1) % count + 1
             services.append(_isolated(_as_replica(spec, service, drill, index, copy), drill, mounts, reasons, copy))
             renamed[f"{service.name}/{index}"] = f"{services[-1].name}/1"
-    networks = sorted({network for service in services for network in service.networks})
-    paths = sorted({path for service in services for path in host_sources(service) if drill.owns(path)})
-    isolated = Spec(
-        drill.name,
-        tuple(sorted(services, key=lambda service: service.name)),
-        resilience=1,
-        networks=tuple(Network(name, internal=True) for name in networks),
-        new_directories=tuple(NewDirectory(path, may_create=True) for path in paths),
-        restore=spec.restore,
-    )
+    isolated = replace(with_own_networks(drill.name, services, drill.owns), resilience=1, restore=spec.restore)
     left_out = (LeftOut(s.name, reasons[s.name], _has_data(s)) for s in spec.services if s.name in reasons)
     notes = (note for service in kept for note in _notes(spec, service, mounts))
     return Isolated(isolated, tuple(left_out), tuple(notes), renamed)
+
+
+def with_own_networks(name: str, services: Sequence[Service], owns: Callable[[str], bool]) -> Spec:
+    """Return the spec of ``services`` that are ``cut_off``. It may create the host paths that it ``owns``."""
+    networks = sorted({network for service in services for network in service.networks})
+    paths = sorted({path for service in services for path in host_sources(service) if owns(path)})
+    return Spec(
+        name,
+        tuple(sorted(services, key=lambda service: service.name)),
+        networks=tuple(Network(network, internal=True) for network in networks),
+        new_directories=tuple(NewDirectory(path, may_create=True) for path in paths),
+    )
+
+
+def left_out_services(spec: Spec, mounts: OwnMounts) -> dict[str, str]:
+    """Return the services that cannot be ``cut_off``, each with the reason."""
+    reasons = {each.name: reason for each in spec.services if (reason := _obstacle(spec, each, mounts))}
+    for each in (each for each in spec.services if each.network_of in reasons):
+        reasons.setdefault(each.name, f"it uses the network of {each.network_of}, which is left out")
+    return reasons
 
 
 def _obstacle(spec: Spec, service: Service, mounts: OwnMounts) -> str:
@@ -131,9 +140,15 @@ def _has_data(service: Service) -> bool:
 
 
 def _isolated(service: Service, drill: Drill, mounts: OwnMounts, left_out: Collection[str], copy: int) -> Service:
+    own = cut_off(service, mounts, left_out, copy)
+    labels = _labels_of_gary((*own.service_labels, drill.label))
+    return replace(own, constraints=(Constraint("node.id", True, drill.node),), service_labels=labels)
+
+
+def cut_off(service: Service, mounts: OwnMounts, left_out: Collection[str], copy: int) -> Service:
+    """Return ``service`` without anything that the original also uses, and without its placement."""
     return Service(
         **{field: getattr(service, field) for field in KEPT},
-        constraints=(Constraint("node.id", True, drill.node),),
         replicas=0 if service.schedule else 1 if service.mode is Mode.GLOBAL else service.replicas,
         is_job=service.is_job or bool(service.schedule or service.timeout_s),
         partition=Partition.HOLD,
@@ -145,7 +160,7 @@ def _isolated(service: Service, drill: Drill, mounts: OwnMounts, left_out: Colle
         links=tuple(link for link in service.links if link[1] not in left_out),
         depends_on=tuple(each for each in service.depends_on if each.service not in left_out),
         labels=_labels_of_gary(service.labels),
-        service_labels=_labels_of_gary((*service.service_labels, drill.label)),
+        service_labels=_labels_of_gary(service.service_labels),
         log_driver="json-file",  # The engine's default may send the logs to another machine.
         log_options=(("max-size", "10m"),),
         security_opt=tuple(option for option in service.security_opt if option.startswith("no-new-privileges")),

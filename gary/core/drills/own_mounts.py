@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import posixpath
 import re
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import Final
 
 from gary.core.host.host_policy import normalised
 from gary.spec import Mount, MountType, Service
-from gary.spec.drills import Drill, digest
+from gary.spec.drills import digest
 from gary.spec.host_data import host_path_of, is_within, source_of, written_data
 from gary.spec.limits import PROPAGATIONS
 
@@ -26,10 +26,10 @@ _HARMLESS_DEVICE: Final = re.compile(r"/dev/(?:null|zero|u?random)$")
 
 
 class OwnMounts:
-    """The mounts of a drill whose original has ``services``."""
+    """The mounts of a drill whose original has ``services``. Its own ``paths`` and ``volumes`` have these prefixes."""
 
-    def __init__(self, services: Iterable[Service], drill: Drill) -> None:
-        self._drill = drill
+    def __init__(self, services: Iterable[Service], paths: str, volumes: str, owns: Callable[[str], bool]) -> None:
+        self._path_prefix, self._volume_prefix, self._owns = paths, volumes, owns
         self._written: dict[str, str] = {}
         """The paths with data, each with a name that is the same in every checkout of the project."""
         self._volumes: dict[str, str] = {}
@@ -45,13 +45,7 @@ class OwnMounts:
     def obstacle(self, mount: Mount) -> str:
         """Return why a drill cannot have ``mount``, or an empty string."""
         path = _path(mount)
-        if (
-            not path
-            or _is_uploaded(mount)
-            or self._drill.owns(path)
-            or self._root(path)
-            or _HARMLESS_DEVICE.match(path)
-        ):
+        if not path or _is_uploaded(mount) or self._owns(path) or self._root(path) or _HARMLESS_DEVICE.match(path):
             return ""
         if _HOST_INTERFACE.match(path):
             return f"it mounts {path} of the host"
@@ -70,10 +64,10 @@ class OwnMounts:
             path = normalised(f"{path}/{normalised(mount.subpath)}")
             mount = Mount(MountType.BIND, path, mount.target, mount.read_only)
         flags = tuple(flag for flag in mount.flags if flag not in PROPAGATIONS)
-        if self._drill.owns(path):
+        if self._owns(path):
             return replace(mount, source=path, flags=flags)
         if root := self._root(path):
-            own = f"{self._drill.path_prefix}{_entry(self._written[root], copy)}/{posixpath.relpath(path, root)}"
+            own = f"{self._path_prefix}{_entry(self._written[root], copy)}/{posixpath.relpath(path, root)}"
             return replace(mount, source=normalised(own), flags=flags)
         if _is_uploaded(mount):
             return replace(mount, flags=flags)
@@ -85,8 +79,8 @@ class OwnMounts:
         return min((written for written in self._written if is_within(path, written)), key=len, default="")
 
     def _volume(self, mount: Mount, name: str, copy: int) -> Mount:
-        if name and not name.startswith(f"{self._drill.token}-"):
-            name = f"{self._drill.token}-{name if copy == 1 else _entry(name, copy)}"
+        if name and not name.startswith(self._volume_prefix):
+            name = f"{self._volume_prefix}{name if copy == 1 else _entry(name, copy)}"
         return Mount(MountType.VOLUME, name, mount.target, mount.read_only)
 
 

@@ -74,8 +74,12 @@ class RestorePlan(BackupRow, BackupContents):
 
 @final
 class ReadBackupReply(RestorePlan):
-    """``content``: the snapshot with the images and files. ``spec`` has the application's secrets."""
+    """``content``: the snapshot with the images and files. ``spec`` has the application's secrets.
 
+    ``can_duplicate``: every node can restore a backup under another name.
+    """
+
+    can_duplicate: NotRequired[bool]
     content: str
     spec: Fields
 

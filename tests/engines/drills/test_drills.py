@@ -328,3 +328,31 @@ def test_an_interrupted_drill_is_removed(hosts: Cluster, project: Path) -> None:
         interrupt(gary)
         assert gary.wait(READY_WITHIN_S)
     hosts.eventually(lambda: traces(host) == before, READY_WITHIN_S, "the drill is gone")
+
+
+@pytest.mark.soak
+def test_a_duplicate_gets_each_kind_of_mount_reaches_nothing_and_keeps_its_data(hosts: Cluster, project: Path) -> None:
+    with each_kind_of_mount(hosts.start_agents(2), project) as everyone:
+        home, outside = everyone[0], hosts.hosts[2]
+
+        def in_duplicate(line: str) -> list[str]:
+            return home.agent.run("exec", "staging/db", "--", "sh", "-c", line).output.split()
+
+        outside.engine.import_image(image_archive(), IMAGE)
+        for each in (home, outside):
+            each.docker("run", "--detach", "--network=host", "--stop-signal=KILL", IMAGE, *answering("echo host"))
+        ask = "; ".join(f"timeout 2 nc {address(each.number)} {PORT} < /dev/null" for each in (home, outside))
+        done = home.agent.run("restore", "shop", "--name", "staging", timeout_s=180.0)
+        assert done.exit_code == 0, done.talk + done.output
+        print(done.output, home.agent.run("status", "staging").output, home.agent.run("volumes").output)
+        assert (in_duplicate(SHOW), in_duplicate(ask)) == (SHOWN, [])
+        assert in_duplicate("ping -c 1 shop-db-1 > /dev/null && echo found") == ["found"]
+        in_duplicate(f"echo changed | tee {' '.join(FILES)}")
+
+        file = json.loads((project / "compose.yaml").read_text())
+        del file["x-gary"], file["secrets"]
+        (project / "staging.yaml").write_text(json.dumps(file))
+        home.agent.gary("deploy", str(project / "staging.yaml"), "--name", "staging")
+        assert (in_duplicate(SHOW), in_duplicate(ask)) == ([*["changed"] * 6, *SHOWN[6:]], ["host", "host"])
+        home.agent.gary("remove", "staging")
+        hosts.eventually(lambda: sum(len(each.running()) for each in everyone) == 1, READY_WITHIN_S, "it is removed")

@@ -7,6 +7,8 @@ from dataclasses import dataclass, replace
 from typing import NoReturn
 
 from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.node_names import listed
+from gary.core.commands.volumes.mounts.carry_over import former_sources, with_sources
 from gary.core.commands.volumes.mounts.existing_data import can_run, planned_nodes, replicas_by_services
 from gary.core.commands.volumes.mounts.initial_contents import Hosts, MountPlan
 from gary.core.commands.volumes.other_users import find_users
@@ -41,8 +43,21 @@ async def search_users(here: CommandedNode, state: State, spec: Spec, hosts: Hos
     }
     nodes = here.cluster.alive if any(sought.values()) else state.holders
     uses = await find_users(here, id, list(sought), nodes)
+    if state.original:
+        _check_apart_from_original(state, spec, uses, here.enrolment.id_of(state.original))
     retained = {*here.cluster.owners(id), *(home.node or here.node for home in here.retained_data.of(id))}
     return OtherUsers(id, state, hosts, uses, retained, next_clock(here.clock.wall_s(), state.clock))
+
+
+def _check_apart_from_original(
+    state: State, spec: Spec, uses: Mapping[str, Sequence[DataUse]], original: DeploymentId
+) -> None:
+    """The original's file may name a path or a volume of which its duplicate has got a copy."""
+    for name, data in named_data(with_sources(spec, former_sources(state, spec), state.spec)).items():
+        if data.writers and any(use.writes and use.deployment == original for use in uses.get(name, ())):
+            message = f"cannot deploy {spec.name}: it would write to {name}, the live data of {state.original}"
+            hint = f"mount its restored data instead, which is in {listed(sorted(named_data(state.spec)))}"
+            raise CommandError(ErrorCode.CONFLICT, message, hint)
 
 
 @dataclass(frozen=True, slots=True)

@@ -37,6 +37,9 @@ def with_unfinished_restore(state: State, spec: Spec) -> Spec:
         return spec if spec.restore is None else replace(spec, restore=None)
     assert state.spec is not None
     assert state.spec.backup is not None
+    if state.original and spec.backup != state.spec.backup:
+        message = f"cannot deploy {spec.name}: the restore of {next(iter(pending))} is not finished"
+        raise CommandError(ErrorCode.CONFLICT, message, "wait for it, or give it up with 'gary remove'")
     if spec.backup is None or spec.backup.repository != state.spec.backup.repository:
         message = f"cannot change the backup repository: the restore of {next(iter(pending))} is not finished"
         hint = f"deploy with the repository {state.spec.backup.repository}, or give up the restore with 'gary remove'"

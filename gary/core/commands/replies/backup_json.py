@@ -21,7 +21,7 @@ from gary.core.deployments.documents.state import State
 from gary.core.replication.failover.records import short_id
 from gary.model.identity import Generation, NodeId
 from gary.spec import BackupMethod, Spec
-from gary.spec.repositories import Backend, backend_of
+from gary.spec.repositories import Backend, backend_of, lender_of
 
 if TYPE_CHECKING:
     from gary.protocol.replies.backups import (
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 def backup_status(state: State, now_s: float, names: Callable[[NodeId], str]) -> StatusOfBackups:
     """Return the ``backup`` and ``restore`` fields of a status, each only if it applies."""
     if (backup := backup_of(state)) is None:
-        return {}
+        return _restore_status(state, names) if state.original and not state.drill else {}
     record, next_s = last_record(state, backup), due_at_s(backup, now_s, now_s)
     good: PastBackup | None = None
     check: LastCheck | None = None
@@ -114,7 +114,7 @@ def deploy_notes(old: Spec | None, new: Spec) -> list[str]:
 
 
 def _notes(spec: Spec) -> list[str]:
-    if spec.backup is None:
+    if spec.backup is None or lender_of(spec.backup):
         has_methods = any(service.backup != BackupMethod() for service in spec.services)
         return ["no backups are made: x-gary.backup is missing at the top of the file"] if has_methods else []
     state = State({Generation("", 0, "0"): spec})

@@ -18,7 +18,8 @@ OVERDUE_S = 6 * 3600
 
 
 def backup_of(state: State) -> Backup | None:
-    return None if state.spec is None else state.spec.backup
+    """Return the application's own backup settings. A duplicate has those of its original only to read them."""
+    return None if state.spec is None or state.original else state.spec.backup
 
 
 def repository_hash(backup: Backup) -> str:

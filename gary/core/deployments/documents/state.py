@@ -51,6 +51,7 @@ from gary.spec import FailureAction, Mode, Payload, Service, Spec
 from gary.spec.drills import Drill, drill_of
 from gary.spec.floating_addresses import users_by_address
 from gary.spec.host_needs import address_needs, host_needs, loopback_ports, reaches_loopback, uses_its_host
+from gary.spec.repositories import lender_of
 from gary.spec.stops import is_stopped
 
 UNASSIGNED_MAX = 128
@@ -180,6 +181,11 @@ class State:
     def drill(self) -> Drill | None:
         """The drill whose instance this is, also after its removal."""
         return drill_of(self.before_removal.spec)
+
+    @cached_property
+    def original(self) -> str:
+        """The application of which this is an isolated drill or duplicate, or an empty string."""
+        return self.drill.original if self.drill else lender_of(self.spec.backup if self.spec else None)
 
     @cached_property
     def operators(self) -> Mapping[bytes, Grant]:

@@ -85,7 +85,7 @@ def network_attachments(
     """Return the network attachments for this node's container on ``slot``, or the reason why they are not ready."""
     if objection := _objection(here, service):
         return NetworkAttachments(missing=objection)
-    if state.drill and ((engine := here.engines.main_engine()) is None or engine.ignores_networks):
+    if state.original and ((engine := here.engines.main_engine()) is None or engine.ignores_networks):
         return NetworkAttachments(missing=waiting_for("a container engine with private networks"))
     if owner := network_owner(state, slot, service):
         found = [c for c in here.engines.containers(id) if c.labels.slot == owner and c.state is ContainerState.RUNNING]

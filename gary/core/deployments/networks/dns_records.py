@@ -49,10 +49,10 @@ def zone(state: State, view: ClusterView, network: str, services: Mapping[str, N
     """Build the DNS records of ``network``, which contains ``services``."""
     hosts, domain = host_names_in(state, view, network), domain_of(state, network)
     names = with_domain(network_names(services.values(), hosts, network), domain)
-    if state.drill is not None:  # Its settings and data have the names from the original.
-        as_original = [replace(each, application=state.drill.original) for each in services.values()]
+    if state.original:  # Its settings and data have the names from the original.
+        as_original = [replace(each, application=state.original) for each in services.values()]
         names = {
-            **with_domain(network_names(as_original, hosts, network), f"{state.drill.original}_{network}"),
+            **with_domain(network_names(as_original, hosts, network), f"{state.original}_{network}"),
             **names,
         }
     # Docker answers a reverse lookup with the container name followed by the network name.

@@ -120,7 +120,7 @@ def private_networks(
             clients=tuple(client for client_network, client in clients if client_network == ids[network]),
             ingress=tuple(_ingress(state, view, network, services[network])),
             hosts=zones[network].hosts,
-            is_isolated=state.drill is not None,
+            is_isolated=bool(state.original) and is_internal(state, network),
             containers=tuple(sorted(standings(state, view, network, services[network].values()))),
         )
         for network in here

@@ -83,7 +83,8 @@ def rolled_back(state: State, generation: Generation) -> Spec:
         )
         for service in old.services
     )
-    spec = replace(old, services=services, backup=current.backup or old.backup, restore=None, new_directories=())
+    backup = old.backup if state.original else current.backup or old.backup
+    spec = replace(old, services=services, backup=backup, restore=None, new_directories=())
     return stopped(specs.with_restarts_of(current, spec), [each.name for each in current.services if is_stopped(each)])
 
 
