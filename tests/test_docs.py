@@ -14,6 +14,7 @@ import threading
 import tomllib
 from collections.abc import Iterator
 from functools import cache
+from itertools import takewhile
 from pathlib import Path
 from typing import IO, Any
 from urllib.parse import parse_qs, urlsplit
@@ -148,7 +149,7 @@ def test_every_command_that_a_page_shows_parses(path: Path) -> None:
     root = _root_command()
     wrong = []
     for line in dict.fromkeys(_commands(path.read_text(encoding="utf-8"))):
-        words = shlex.split(line.partition(" > ")[0], comments=True)[1:]
+        words = list(takewhile(lambda word: word not in (">", "|"), shlex.split(line, comments=True)[1:]))
         try:
             context = root.make_context("gary", list(words), resilient_parsing=False)
             rest = [*context._protected_args, *context.args]

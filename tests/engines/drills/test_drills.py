@@ -175,10 +175,9 @@ def test_files_and_rows_come_back_from_before_a_bad_job(hosts: Cluster, project:
         drill = user.output("drill", "shop", "--snapshot", id, "--keep", "--check", "db=cat /data/f").decode()
         print(drill)
         assert ["saved", "wrong"] in map(str.split, drill.splitlines())
-        user.output("cp", "shop-drill/db:/data/f", project / "copied")
-        user.output("cp", project / "copied", "shop/db:/data/f")
         user.output("remove", "shop-drill")
-        run_in([home], "db/1", "chown", "77", "/data/f")
+        run_in([home], "db/1", "rm", "/data/f")
+        user.output("cp", "-", "shop/db:/data", stdin=user.output("cp", "--snapshot", id, "shop/db:/data/f", "-"))
 
 
 @pytest.mark.soak
