@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from gary.core.access.trust.keys import node_id_of
 from gary.core.access.trust.rate_limit import RateLimit
 from gary.core.clock import DelayedCall
 from gary.core.inbox import Inbox
@@ -162,7 +161,7 @@ class Gossip:
             return
         advertisement = here.swim.advertisement(node)
         profile = None if advertisement is None else decode_profile(advertisement.body)
-        if advertisement is None or profile is None or profile.room.node != node or node_id_of(profile.key) != node:
+        if advertisement is None or profile is None or profile.node != node:
             here.counters["advertisements_malformed"] += 1
         else:
             was_refused, change = node in here.cluster.refused, here.cluster.update_profile(node, profile)

@@ -36,11 +36,12 @@ def fingerprint(fact: Fact | None) -> int:
     """Return a hash of the node id and version of a membership record, or 0 for None."""
     if fact is None:
         return 0
+    # Cached: it is needed when the record is added and when it is removed, and simulated nodes share records.
     if isinstance(fact, Member):
-        # Cached: it is needed when the record is added and when it is removed, and simulated nodes share records.
         fact.fingerprint = fact.fingerprint or _hash(fact.node, *fact.incarnation, fact.status.rank)
-        return fact.fingerprint
-    return _hash(fact.node, *fact.version)
+    else:
+        fact.fingerprint = fact.fingerprint or _hash(fact.node, *fact.version)
+    return fact.fingerprint
 
 
 # Cached: a new record is often replaced soon, and simulated nodes in one process hash the same records.

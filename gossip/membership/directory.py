@@ -36,13 +36,25 @@ class Advertisement:
         self.size_bytes = len(body) + len("".join(names).encode()) + 3 * len(names)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True, init=False, unsafe_hash=True)
 class Publication:
-    """An advertisement (node metadata) with the id of its node and its version, as it is sent between nodes."""
+    """An advertisement (node metadata) with the id of its node and its version, as it is sent between nodes.
 
-    node: str
-    version: Incarnation
-    advertisement: Advertisement
+    ``fingerprint`` and ``encoded`` cache what follows from those, for all simulated nodes that share the object.
+    """
+
+    node: Final[str]
+    version: Final[Incarnation]
+    advertisement: Final[Advertisement]
+    fingerprint: int = field(init=False, compare=False, repr=False)
+    encoded: bytes = field(init=False, compare=False, repr=False)
+
+    def __init__(self, node: str, version: Incarnation, advertisement: Advertisement) -> None:
+        self.node = node
+        self.version = version
+        self.advertisement = advertisement
+        self.fingerprint = 0
+        self.encoded = b""
 
 
 class Directory:

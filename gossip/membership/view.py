@@ -44,6 +44,8 @@ _CONFLICT_INTERVAL_S: Final = 10.0
 # could no longer refute.
 _EPOCH_CREDIBLE: Final = 2**32
 _EPOCH_STEP: Final = 2**16
+# A larger advertisement is encoded again for each broadcast, so that it does not take twice its size in memory.
+_KEPT_ENCODING_BYTES_MAX: Final = 512
 # Timers may fire slightly early. A deadline this close counts as reached.
 _EARLY_S: Final = 0.001
 
@@ -120,7 +122,10 @@ class View:
         """Return the encoded advertisement (metadata) of ``node``, which must have one."""
         publication = self.directory.publication(node)
         assert publication is not None
-        return encode(publication)
+        encoded = publication.encoded or encode(publication)
+        if len(encoded) <= _KEPT_ENCODING_BYTES_MAX:
+            publication.encoded = encoded
+        return encoded
 
     def evidence(self, node: str) -> Evidence | None:
         """Return which nodes reported the suspect or dead ``node`` as failed and since when, or None."""

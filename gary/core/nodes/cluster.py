@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import fields
 from enum import Enum, auto
-from operator import attrgetter
 from typing import Final
 
 from gary.core.deployments.documents.promises import PromiseState
@@ -198,10 +196,10 @@ class Cluster:
         if node in self._unnamed:
             self._unnamed.discard(node)
             self._log_event("member", f"node {profile.name} is {Status.ALIVE.value}")
-        if before is None or _features(before) != _features(profile) or host_epoch != self.host_epoch(node):
+        if before is None or before.features != profile.features or host_epoch != self.host_epoch(node):
             self.revision += 1
             return NodeChange.OFFERS
-        return NodeChange.NONE if _capacity(before.room) == _capacity(profile.room) else NodeChange.CAPACITY
+        return NodeChange.NONE if before.free == profile.free else NodeChange.CAPACITY
 
     def _judge_version(self, node: NodeId, version: str) -> None:
         name = self.display_name(node)
@@ -592,22 +590,3 @@ class Cluster:
             return False
         has_engine = node != self._node or self._engines.runtime_for(service) is not None
         return (is_running_there and has_engine) or supports(service.runtime, room)
-
-
-_CAPACITY: Final = ("free_cpus", "free_memory_bytes", "free_containers", "memory")
-_capacity: Final = attrgetter(*_CAPACITY)
-_room_features: Final = attrgetter(*[each.name for each in fields(AvailableResources) if each.name not in _CAPACITY])
-
-
-def _features(profile: Profile) -> tuple[object, ...]:
-    """Return the parts of a profile that can affect a deployment whose slots are all assigned."""
-    return (
-        _room_features(profile.room),
-        profile.reads,
-        profile.version,
-        profile.tunnel_port,
-        profile.keeps,
-        profile.is_drained,
-        profile.faults,
-        profile.unreachable,
-    )

@@ -142,8 +142,8 @@ class Losses:
         for id in before.difference(ids):
             if not self._is_advertised(id):
                 self._removed_at[id] = here.clock.now
-        # During a removal, the members stop advertising the deployment one after another.
-        self._end_removals(lambda id: id in ids and (id not in before or id not in self._removed_here))
+        if self._removed_at:  # During a removal, the members stop advertising the deployment one after another.
+            self._end_removals(lambda id: id in ids and (id not in before or id not in self._removed_here))
 
     def removed_here(self, id: DeploymentId) -> None:
         self._removed_at[id], self._removed_here[id] = self._node.clock.now, False

@@ -6,13 +6,14 @@ a reservation changes them. Placement gets exact values from offers.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
-from functools import lru_cache
-from typing import Any
+from dataclasses import dataclass, fields, replace
+from functools import cached_property, lru_cache
+from operator import attrgetter
+from typing import Any, Final
 
 import msgpack
 
-from gary.core.access.trust.keys import is_key
+from gary.core.access.trust.keys import is_key, node_id_of
 from gary.core.host.path_reports import NO_REPORT, PathReport, decode_report, encode_report
 from gary.core.host.resources import AvailableResources
 from gary.core.messaging.messages import decode_resources, encode_resources
@@ -31,6 +32,9 @@ UNREACHABLE_MAX = 128
 _PROFILES_REMEMBERED_MAX = 2048
 _DEFAULTS: tuple[Any, ...] = (formats.FIRST, formats.FIRST, (), 0, 0, False, (), (), (), False, ())
 """Defaults for the fields that older Gary versions do not send."""
+_CAPACITY: Final = ("free_cpus", "free_memory_bytes", "free_containers", "memory")
+_capacity: Final = attrgetter(*_CAPACITY)
+_room_features: Final = attrgetter(*[each.name for each in fields(AvailableResources) if each.name not in _CAPACITY])
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +46,7 @@ class Amounts:
     memory_bytes: int = 0
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Profile:
     """The description that a node publishes about itself to the whole cluster.
 
@@ -86,6 +90,22 @@ class Profile:
     has_drain_failed: bool = False
     drills: tuple[DeploymentId, ...] = ()
     overloads: tuple[Overload, ...] = ()
+
+    @cached_property
+    def node(self) -> NodeId:
+        """The node that ``key`` belongs to, or empty if ``room`` names another one."""
+        return self.room.node if node_id_of(self.key) == self.room.node else ""
+
+    @cached_property
+    def features(self) -> tuple[object, ...]:
+        """The parts that can affect a deployment whose slots are all assigned."""
+        own = self.reads, self.version, self.tunnel_port, self.keeps, self.is_drained, self.faults, self.unreachable
+        return _room_features(self.room), own
+
+    @property
+    def free(self) -> object:
+        """The other parts of ``room``, which change with the node's replicas."""
+        return _capacity(self.room)
 
     def total(self) -> Amounts:
         return Amounts(self.containers_max, self.cpus, self.memory_bytes)
@@ -150,11 +170,11 @@ def encode_profile(profile: Profile) -> bytes:
 def decode_profile(body: bytes) -> Profile | None:
     """Decode a node profile from ``body``. Return None if it is invalid."""
     try:
-        fields = msgpack.unpackb(body)
-        protocol, name, key, room, cpus, memory, containers, containers_max, version, cell, vouches = fields[:11]
+        values = msgpack.unpackb(body)
+        protocol, name, key, room, cpus, memory, containers, containers_max, version, cell, vouches = values[:11]
         if not is_key(key):
             return None
-        later: list[Any] = fields[11:22]
+        later: list[Any] = values[11:22]
         later = [*later, *_DEFAULTS[len(later) :]]
         reads, settled, keeps, tunnel_port, host_epoch, is_drained, faults, unreachable, paths = later[:9]
         has_drain_failed, drills = later[9:]

@@ -553,7 +553,11 @@ class Recruitment:
     ) -> dict[NodeId, float]:
         """Return the suitable nodes that have not been asked yet, weighted by their free container capacity."""
         weights: dict[NodeId, float] = {}
-        needs = [(vacancy, requirement(vacancy.service)) for vacancy in vacancies]
+        # Advertised free memory is rounded down, so only the node's offer can tell whether a close case fits.
+        exact = ((vacancy, requirement(vacancy.service)) for vacancy in vacancies)
+        needs = [
+            (vacancy, replace(each, memory_bytes=each.memory_bytes - MEMORY_STEP_BYTES)) for vacancy, each in exact
+        ]
         for node in sorted(view.alive):
             if node == view.node or node in self._asked:
                 continue
@@ -710,7 +714,4 @@ def _homes(state: State, kept: Mapping[NodeId, Sequence[Slot]]) -> list[tuple[No
 
 def _unfit(vacancy: Vacancy, needed: Requirement, node: NodeId, room: AvailableResources | None) -> str | None:
     reason = unsuitable(vacancy, node, is_accepting=room is None or room.accepting)
-    if reason or room is None:
-        return reason
-    # Advertised free memory is rounded down, so only the node's offer can tell whether a close case fits.
-    return refusal(needed, replace(room, free_memory_bytes=room.free_memory_bytes + MEMORY_STEP_BYTES))
+    return reason if reason or room is None else refusal(needed, room)
