@@ -629,7 +629,7 @@ class Daemon:
                 else:
                     await runtime.stop(container_id, grace_s)
                 engine.listings.record(container_id, kept)
-                self._io.resources.memory.check()
+                self._io.resources.memory.note_stop()
                 return kept
 
     async def _read_logs(self, effect: ReadLogs) -> None:

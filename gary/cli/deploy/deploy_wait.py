@@ -38,6 +38,8 @@ if TYPE_CHECKING:
 POLL_INTERVAL_S = 0.2
 FIRST_POLL_INTERVAL_S = 0.1
 """Pauses grow from this to ``POLL_INTERVAL_S``, so a quick deploy ends soon and a slow one costs the agent little."""
+SLOTS_PER_POLL = 25
+"""The cost of a status grows with the replicas. With more than this many, the pauses grow too, up to fivefold."""
 STALL_TIMEOUT_S = 15.0
 """A deploy counts as stuck when nothing has changed for this long and nothing is in progress.
 
@@ -252,7 +254,7 @@ def wait_until_converged(
             is_agent_down = isinstance(answer, AgentUnreachable) and unchanged_s >= AGENT_DOWN_TIMEOUT_S
             if progress is not Progress.GOING_ON or is_agent_down:
                 break
-            sleep(min(max(FIRST_POLL_INTERVAL_S, (clock() - started) * _PAUSE_SHARE), POLL_INTERVAL_S))
+            sleep(_pause_s(clock() - started, 0 if status is None else len(status["slots"])))
     finally:
         view.close()
     if isinstance(answer, GaryError):
@@ -264,6 +266,11 @@ def wait_until_converged(
         raise NotConverged(*_superseded_message(app, generation, answer, progress))
     waited_s, evidence = clock() - started, failed_container_logs.evidence(client, app, answer)
     raise _not_converged_error(answer, _not_converged_message(app, answer, progress, waited_s, rollback_plan, evidence))
+
+
+def _pause_s(waited_s: float, slots: int) -> float:
+    factor = min(max(1.0, slots / SLOTS_PER_POLL), 5.0)
+    return factor * min(max(FIRST_POLL_INTERVAL_S, waited_s * _PAUSE_SHARE), POLL_INTERVAL_S)
 
 
 def _not_converged_error(status: StatusReply, lines: Sequence[str]) -> NotConverged:

@@ -26,6 +26,8 @@ from gary.runtime.linux.host_memory import (
 
 TREND_S = 0.75
 """The least time between two readings for the forecast."""
+PAUSE_PER_CONTAINER_S = 0.03
+"""A measurement reads every container. The stops within this time for each of them share the next one."""
 
 _log = logging.getLogger("gary")
 
@@ -39,10 +41,19 @@ class MemoryWatch:
         self._host: HostMemory | None = None
         self._reading = -math.inf, 0
         """When ``is_falling`` last read the available bytes, and those."""
+        self._pause_until = -math.inf
+        self._after_pause: asyncio.TimerHandle | None = None
 
     def check(self) -> None:
         """Measure again soon."""
         self._is_due.set()
+
+    def note_stop(self) -> None:
+        """Measure again soon, because a container has freed its memory."""
+        loop = asyncio.get_running_loop()
+        if self._after_pause is not None:
+            self._after_pause.cancel()
+        self._after_pause = loop.call_at(max(loop.time(), self._pause_until), self.check)
 
     def note_delay(self) -> None:
         """Measure now, because peers must learn of an overload before it silences the agent."""
@@ -73,6 +84,7 @@ class MemoryWatch:
             self._was_delayed = self._was_falling = False
             try:
                 raised, pids = set(self._original_scores), await self._pids()
+                self._pause_until = asyncio.get_running_loop().time() + len(pids) * PAUSE_PER_CONTAINER_S
                 for id in raised - pids.keys():
                     self._original_scores.pop(id, None)
                 sample, self._host, pressure = await asyncio.to_thread(_sample, pids)

@@ -140,3 +140,29 @@ async def test_a_waiting_write_check_passes_only_while_the_device_makes_progress
 
     checks = slow_checks.SlowChecks(lambda store: writes.pop(), written_bytes)
     assert [await checks.result("db"), await checks.result("db")] == [WriteCheck(), WriteCheck("IO error")]
+
+
+async def test_a_burst_of_stops_shares_one_measurement_but_a_late_timer_does_not_wait_for_it(monkeypatch, tmp_path):
+    runtime, samples = DockerRuntime(f"unix://{tmp_path}/unused.sock"), asyncio.Queue()
+    watch = memory_watch.MemoryWatch({"docker": runtime})
+
+    async def many_containers(ids):
+        return {str(number): 1 for number in range(10_000)}
+
+    monkeypatch.setattr(runtime, "main_processes", many_containers)
+    monkeypatch.setattr(memory_watch, "used_by_container", lambda pids: {})
+    async with asyncio.timeout(30), asyncio.TaskGroup() as tasks:
+        running = tasks.create_task(watch.run(samples.put_nowait, [].append))
+        await samples.get()
+        for _ in range(5):
+            watch.note_stop()
+            await asyncio.sleep(0.02)
+        assert samples.empty()
+        watch.note_delay()
+        await samples.get()
+        monkeypatch.setattr(memory_watch, "PAUSE_PER_CONTAINER_S", 0.0)
+        watch.check()
+        await samples.get()
+        watch.note_stop()
+        await samples.get()
+        running.cancel()

@@ -62,7 +62,11 @@ class Removal:
 
     def awaited(self, service: str) -> list[str]:
         """Return the sorted names of the running services that must exit before ``service`` is stopped."""
-        return sorted(self._dependents(service) & {service_of(promise.slot) for promise in self.remaining})
+        return sorted(self._dependents(service) & self._remaining_services)
+
+    @cached_property
+    def _remaining_services(self) -> set[str]:
+        return {service_of(promise.slot) for promise in self.remaining}
 
     def wait_limit_s(self, service: str) -> float:
         """Return how long ``service`` waits at most for its running dependents: their chain of grace periods."""
