@@ -1,6 +1,6 @@
 """Prints Gary's overhead beside Docker Swarm's and that of Gary 0.16, with a target for each figure.
 
-    python -m tests.benchmarks.overhead [--case empty|typical|many] [--only Gary] [--repeats 1] [--json figures.json]
+    python -m tests.benchmarks.overhead [--case NAME] [--only Gary] [--repeats 1] [--json figures.json]
 
 The contestants take turns on the same machine, which must be idle. Needs root and the prerequisites of the engine
 tests. A complete run takes about an hour on two cores.
@@ -22,7 +22,7 @@ from pathlib import Path
 from rich.console import Console
 from rich.table import Table
 
-from tests.benchmarks import many_applications
+from tests.benchmarks import many_applications, many_services
 from tests.benchmarks.contestants import PRIVATE, Gary, Orchestrator, Swarm
 from tests.benchmarks.idle_usage import AGENT, ENGINE, TOTAL, idle_usage
 from tests.benchmarks.many_applications import MANY, ManyApplications, Result
@@ -74,6 +74,10 @@ ROWS = (
     EMPTY_CPU,
     TYPICAL_CPU,
     TYPICAL_MEMORY,
+    *(
+        Row(f"Agent's CPU time to {command} each of 100 services, over each of 10", many_services.growth(command), 1.2)
+        for command in many_services.COMMANDS
+    ),
 )
 
 
@@ -119,6 +123,7 @@ CASES = {
     "empty": Case(empty_hosts, HOSTS, 5),
     "typical": Case(typical_host, 3, 5, (BASELINE, GARY)),
     "many": Case(full_hosts, many_applications.HOSTS, 3),
+    "services": Case(many_services.many_services, 1, 3, (BASELINE, GARY)),
 }
 CONTESTANTS: dict[str, Callable[[], Orchestrator]] = {
     SWARM: Swarm,
