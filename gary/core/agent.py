@@ -15,7 +15,8 @@ Inputs are dispatched as follows:
 - ``logged``: to the command that requested the logs, or else to ``Failures``.
 - ``answered``: to the callback registered with ``IoRequests``, which may resume a task.
 
-After each input, the affected deployments are reconciled. Many of them, or a large one, may wait for a later input.
+After each input, the affected deployments are reconciled. Many of them, or a large one, may wait for a later input,
+and all wait during a ``backlog``.
 """
 
 from __future__ import annotations
@@ -194,6 +195,10 @@ class Agent:
         """Set the offset from the monotonic ``now`` to Unix time. Only timestamps and generations use Unix time."""
         self.here.clock.wall_offset_s = wall_offset_s
 
+    def backlog(self, *, is_waiting: bool) -> None:
+        """Say whether further inputs wait behind the next one, so that they can share an evaluation."""
+        self.here.has_backlog = is_waiting
+
     def received(self, sender: NodeId, lane: Lane, frame: bytes, now: float) -> list[Effect]:
         """Handle a network frame from ``sender``, which is either a peer or a node that wants to join."""
         self.here.clock.now = now
@@ -341,7 +346,7 @@ class Agent:
         if change.affects_all:
             here.evaluate_all()
         for deployment in change.deployments:
-            here.evaluate(deployment)
+            here.evaluate_changes(deployment)
         if change.affects_all or change.deployments:
             here.advertising.publish_soon()
             here.orphans.look_soon()
@@ -371,7 +376,7 @@ class Agent:
         here = self.here
         here.clock.now = now
         for deployment in here.engines.programs_exited(runtime, exited):
-            here.evaluate(deployment)
+            here.evaluate_changes(deployment)
         return self._finish()
 
     def operated(self, operation: int, container: Container | None, error: str, now: float) -> list[Effect]:
@@ -391,8 +396,6 @@ class Agent:
                 deployment.created(ended.slot, error, now)
             else:
                 deployment.operated(ended.slot, container, error, now)
-            if ended.container_id:
-                here.evaluate(deployment.id)  # Update its shared networks, since the container is gone.
             if ended.container_id and not error:
                 state, wall_s = deployment.state, here.clock.wall_s()
                 if writes := here.data_uses.note_stopped(deployment.id, state, here.node, ended.slot, wall_s):
@@ -457,6 +460,7 @@ class Agent:
             here.evaluate_touched()
         here.replicator.flush()
         self._gossip.remember_peers_soon()
+        here.has_backlog = False
         return here.take_effects()
 
     # State exposed to the daemon and the simulator

@@ -138,8 +138,10 @@ class Node:
         self._burst = (1.0, 0.0)
         """The ``burst_factor`` of the latest burst, and the time at which it ends."""
         self.clock = Clock(self.emit, self.next_number)
-        self._continuation = DelayedCall(self.clock, 0.0, lambda: None)
-        """An empty input. Like every input, it ends by evaluating the deployments that are still waiting."""
+        self.has_backlog = False
+        """Further inputs wait behind the current one, and may affect the same deployments."""
+        self._continuation = DelayedCall(self.clock, 0.0, self._end_backlog)
+        """An input that queues behind the others, and ends by evaluating the deployments that are still waiting."""
         self.events = EventLog(self.clock, self.emit)
         self.conditions = Conditions(self.clock, self._announce_conditions)
         self.write_queue = WriteQueue(self.next_number, self.emit)
@@ -653,16 +655,28 @@ class Node:
 
     def evaluate(self, deployment: DeploymentId) -> None:
         """Schedule the deployment to be reconciled at the end of the current input, or soon after if many are."""
+        if (held := self.deployments.get(deployment)) is not None:
+            held.resting.wake_all()
+        self._touched[deployment] = None
+
+    def evaluate_changes(self, deployment: DeploymentId) -> None:
+        """Like ``evaluate``, for a change of its document or containers, or for its timer. Other slots may rest."""
         self._touched[deployment] = None
 
     def evaluate_all(self) -> None:
-        self._touched.update(dict.fromkeys(self.deployments))
+        for id in self.deployments:
+            self.evaluate(id)
 
     def evaluate_touched(self) -> None:
         """Reconcile the deployments scheduled by ``evaluate``, then shared networks, secrets, images and networking.
 
-        If there are many, the rest follow with the next inputs, so that this node keeps answering probes.
+        If there are many, the rest follow with the next inputs, so that this node keeps answering probes. During a
+        backlog, all wait for the inputs that are queued now, but not for later ones.
         """
+        if self.has_backlog and self._touched:
+            self._consider_managers()
+            self._continuation.schedule()
+            return
         if not self._touched:
             self._consider_managers()
         elif len(self._touched) > BURST_DEPLOYMENTS:
@@ -686,6 +700,9 @@ class Node:
             self.networks.consider()
         else:
             self._continuation.schedule()
+
+    def _end_backlog(self) -> None:
+        self.has_backlog = False
 
     def _consider_managers(self) -> None:
         self.secrets.consider()

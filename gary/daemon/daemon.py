@@ -487,7 +487,12 @@ class Daemon:
 
     def _enqueue(self, take: Input, size_bytes: int = 0) -> None:
         """Pass an input to the agent after those that are already waiting. Failure detection does not wait for it."""
-        self._inputs.put(partial(self._input, take), size_bytes)
+        self._inputs.put(partial(self._queued_input, take), size_bytes)
+
+    def _queued_input(self, take: Input) -> None:
+        assert self._agent is not None
+        self._agent.backlog(is_waiting=len(self._inputs) > 0)
+        self._input(take)
 
     # Effects
 

@@ -33,6 +33,9 @@ class InputQueue:
         self._turn: asyncio.Handle | None = None
         self._is_closed = False
 
+    def __len__(self) -> int:
+        return len(self._waiting)
+
     def put(self, run: Callable[[], None], size_bytes: int = 0) -> None:
         if self._is_closed:
             return

@@ -26,6 +26,7 @@ from simulations.checkers.membership import Membership, Trust
 from simulations.checkers.mounts import SecretValues
 from simulations.checkers.paused_containers import PausedContainers
 from simulations.checkers.problems import Problems
+from simulations.checkers.resting import Resting
 from simulations.checkers.rollout import Rollout
 from simulations.checkers.scope import Scope
 from simulations.checkers.vacancy import Takeovers
@@ -75,6 +76,7 @@ def safety(disk_log: DiskRecords, canaries: Iterable[bytes]) -> tuple[Checker, .
         ImageWait(),
         Problems(),
         PausedContainers(),
+        Resting(),
     )
 
 

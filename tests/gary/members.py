@@ -215,6 +215,9 @@ class Member:
     def data_gate(self, deployment: DeploymentId) -> None:
         """These members have no disk with data."""
 
+    def evaluate_changes(self, deployment: DeploymentId) -> None:
+        self.deployment.evaluate_soon(self.now)
+
     def next_number(self) -> int:
         return next(self._numbers)
 

@@ -294,6 +294,14 @@ MUTATIONS = (
         scenario="no-faults",
     ),
     Mutation(
+        check="resting",
+        bug="a slot rests although its container has changed",
+        file="gary/core/deployments/containers/resting_slots.py",
+        old="facts == last",
+        new="last",
+        scenario="frequent-compaction",
+    ),
+    Mutation(
         check="durability",
         bug="a container starts before its promise is on disk",
         file="gary/core/deployments/containers/supervisor.py",

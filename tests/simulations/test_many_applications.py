@@ -212,15 +212,17 @@ def slow_down(monkeypatch, cluster, evaluation_s):
     """
     waiting, handle, evaluate, counts = defaultdict(deque), driver.Driver._handle, Deployment.evaluate, [0]
 
-    def counted(deployment, now):
+    def counted(deployment, now, **options):
         counts[-1] += 1
-        evaluate(deployment, now)
+        evaluate(deployment, now, **options)
 
     def run(self, host, *arguments):
         counts.append(0)
         handle(self, host, *arguments)
 
     def run_first(self, host):
+        if host.agent is not None:
+            host.agent.backlog(is_waiting=len(waiting[host.name]) > 1)
         run(self, host, *waiting[host.name][0])
         cluster.clock.after(counts[-1] * evaluation_s, run_next, self, host)
 

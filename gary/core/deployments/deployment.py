@@ -6,7 +6,8 @@
 
 ``evaluate`` is level-triggered. After any input it reads the whole state again, decides with the functions in
 ``assignment``, ``rollout`` and ``reconciler``, writes this node's changes and requests the resulting effects. It is
-idempotent and can be called at any time.
+idempotent and can be called at any time. Most inputs only schedule it, so that several can share one evaluation, and
+``RestingSlots`` leaves out the slots that they cannot affect.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from gary.core.deployments.containers.promise_keeper import PromiseKeeper
 from gary.core.deployments.containers.reconciler import Containers
 from gary.core.deployments.containers.removal import Removal, StopOrder
 from gary.core.deployments.containers.replica_memory import ReplicaMemory
+from gary.core.deployments.containers.resting_slots import DueSlots, RestingSlots
 from gary.core.deployments.containers.stopping import NetworkState
 from gary.core.deployments.containers.supervisor import SlotSupervisor
 from gary.core.deployments.documents.document import Document
@@ -67,7 +69,7 @@ from gary.runtime.base import Container
 
 EVALUATION_INTERVAL_S = 60.0
 """A deployment is evaluated after every change, and at least this often, times the node's ``idle_factor``."""
-LARGE_PROMISES = 64
+LARGE_PROMISES = 32
 PAUSE_PER_PROMISE_S = 0.003
 """A deployment with more than ``LARGE_PROMISES`` pauses this long per promise between routine evaluations."""
 
@@ -99,6 +101,7 @@ class Deployment:
         self._watch = ContainerWatch(id, here, self.sync, slots)
         self._promises = PromiseKeeper(id, here, self.sync, slots)
         self._supervisor = SlotSupervisor(id, here, self.sync, slots, self._drains)
+        self.resting = RestingSlots(id, here, self.sync, slots)
         self.handover = slots.handover
         self.memory = ReplicaMemory(
             id, here, self.sync, self.view, slots.operations.newcomers, slots.updater.starting_first
@@ -116,7 +119,7 @@ class Deployment:
         self._alarm_at = 0.0
         self._alarm_token = 0
         self._evaluate_at = now
-        self._evaluations = Batching(here.clock, lambda: here.evaluate(id))
+        self._evaluations = Batching(here.clock, lambda: here.evaluate_changes(id))
         self._news = Batching(here.clock, lambda: here.evaluate(id))
         self._is_emptied = False
         """The deployment is removed, and its last container on this node is gone."""
@@ -176,17 +179,8 @@ class Deployment:
     # Messages about the document
 
     def received_sync(self, sender: NodeId, sync: Sync, now: float) -> None:
-        """During a burst of work, changes are evaluated once they are on disk, and not also before.
-
-        A write that fails or hangs becomes a fault of the host, and that causes an evaluation too.
-        """
-        may_wait = self._node.burst_factor > 1 and not self._node.conditions.faults
-        if not self.sync.received_sync(sender, sync, now):
-            return
-        if may_wait and self.unwritten:
-            self._pass_on_news()
-        elif not self.defer_news():
-            self.evaluate_soon(now)
+        if self.sync.received_sync(sender, sync, now) and not self._defer_until_written() and not self.defer_news():
+            self._node.evaluate_changes(self.id)
 
     def received_snapshot(self, sender: NodeId, message: Snapshot, now: float) -> None:
         if self.sync.received_snapshot(sender, message, now):
@@ -267,24 +261,26 @@ class Deployment:
         if invitation.snapshot and any(uses_data(state, slot) for slot in accepted):
             self.sync.ask_all(now)
         self._node.advertising.publish_soon()
-        self.evaluate(now)
+        if not self._defer_until_written():
+            self._node.evaluate_changes(self.id)
 
     def received_acceptance(self, sender: NodeId, answer: Acceptance, now: float) -> None:
         self.recruitment.received_acceptance(sender, answer)
         self.sync.received_acceptance(sender, answer)
-        self.evaluate(now)
+        if answer.declined or not self._defer_until_written():
+            self._node.evaluate_changes(self.id)
 
     # Changes on this host and in the cluster
 
     def operated(self, slot: Slot, container: Container | None, error: str, now: float) -> None:
         """Handle the result of starting or stopping the container of ``slot``. ``error`` is empty on success."""
         self._supervisor.operated(self.state, slot, error, now)
-        self.evaluate_soon(now)
+        self._node.evaluate_changes(self.id)
 
     def created(self, slot: Slot, error: str, now: float) -> None:
         """Handle the result of creating a container for ``slot`` without starting it. ``error`` is empty on success."""
         self._supervisor.created(self.state, slot, error, now)
-        self.evaluate_soon(now)
+        self._node.evaluate_changes(self.id)
 
     def members_changed(self, node: NodeId, change: NodeChange, now: float) -> bool:
         """Handle a node joining, leaving or changing. Return whether the deployment must be evaluated.
@@ -308,7 +304,7 @@ class Deployment:
         """Handle the completion of a disk write."""
         is_own = self.sync.is_writing_own
         if self.sync.persisted(token, now) and (is_own or not self.defer_news()):
-            self._node.evaluate(self.id)
+            self._node.evaluate_changes(self.id)
 
     def alarm(self, token: int, now: float) -> None:
         if token != self._alarm_token:
@@ -317,7 +313,7 @@ class Deployment:
         if now < self._evaluate_at:
             self.schedule_sync(now)
         else:
-            self.evaluate_soon(now)
+            self._node.evaluate_changes(self.id)
 
     def schedule_sync(self, now: float) -> None:
         """Sync with other members if that is due, and set the alarm for the next sync or evaluation."""
@@ -335,6 +331,16 @@ class Deployment:
         self._pass_on_news()
         return True
 
+    def _defer_until_written(self) -> bool:
+        """During a burst of work, leave a change to the evaluation after its disk write. Otherwise return False.
+
+        A write that fails or hangs later becomes a fault of the host, and that causes an evaluation too.
+        """
+        if self._node.burst_factor == 1 or not self.unwritten or self._node.conditions.faults:
+            return False
+        self._pass_on_news()
+        return True
+
     def _pass_on_news(self) -> None:
         here = self._node
         self.sync.check_waiting()
@@ -344,13 +350,13 @@ class Deployment:
             here.replicator.look_soon(self.id)
 
     def evaluate_soon(self, now: float) -> None:
-        """Evaluate now, unless the deployment is large and has just been evaluated.
+        """Evaluate what has changed, unless the deployment is large and has just been evaluated.
 
         An evaluation reads all promises, and each container start causes several on every member. Inputs that arrive
         during the pause share one evaluation, so that the work does not grow with the square of the replicas.
         """
         if not self._evaluations.defer():
-            self.evaluate(now)
+            self.evaluate(now, in_full=False)
 
     def _raise_format(self, now: float) -> None:
         if self.state.format < FLOOR:
@@ -374,10 +380,16 @@ class Deployment:
                     draft.revoke(instance, key, grant.role)
             self.sync.write(draft, now)
 
-    def evaluate(self, now: float) -> None:
-        """Reconcile the deployment: read its whole state again, and do all the work that is due."""
+    def evaluate(self, now: float, *, in_full: bool = True) -> None:
+        """Reconcile the deployment: read its state again, and do all the work that is due.
+
+        Without ``in_full``, the slots that rest are left out.
+        """
         if self._is_dropped:
             return
+        if in_full:
+            self.resting.wake_all()
+        self.resting.skipped.clear()
         wake_up = WakeUp(now + EVALUATION_INTERVAL_S * self._node.idle_factor)
         state = self.state
         self._notices.consider(self.document)
@@ -407,6 +419,7 @@ class Deployment:
                 wake_up.by(now)
             self.sync.consider_next_epoch(live_members(state, self.view()), now)
         self.sync.check_waiting()
+        self.resting.end(wake_up)
         promises = len(self.state.promises)
         self._evaluations.pause(promises * PAUSE_PER_PROMISE_S if promises > LARGE_PROMISES else 0.0)
         self._news.pause(pause_for_peers_s(len(self.state.holders)))
@@ -435,7 +448,8 @@ class Deployment:
         self.sync.check_synced(now, wake_up)
         self.sync.check_synced_with_all(now, wake_up)
         self.departure.record_membership(state, draft)
-        self._record_promises(state, view, containers, draft, now, wake_up)
+        due = self.resting.begin(state, view, containers, now)
+        self._record_promises(state, view, containers, due, draft, now, wake_up)
         if state.is_shared_resource and self.sync.is_synced:
             record_shared_endpoints(self.id, self._node, state, draft)
         self.departure.forget_lost_members(state, view, draft, now)
@@ -445,7 +459,7 @@ class Deployment:
             self.local_slots.admission.claim(draft, state, view, slot)
         self._claim_addresses(state, view, own, draft, now)
         self.inviter.write_and_invite(draft, placement, now)
-        self._supervisor.operate(self.view(), containers, now, wake_up)
+        self._supervisor.operate(self.view(), containers, self.resting.skipped, now, wake_up)
         if state.stopped_services and self.sync.is_synced:
             self._stop_order.report_exits(now)
         if self.state is not state:  # A one-off container may have got its addresses.
@@ -472,14 +486,22 @@ class Deployment:
         return unclaimed_slots(state, view, state.take_over) if steps.has_volumes else ()
 
     def _record_promises(
-        self, state: State, view: ClusterView, containers: Containers, draft: Draft, now: float, wake_up: WakeUp
+        self,
+        state: State,
+        view: ClusterView,
+        containers: Containers,
+        due: DueSlots,
+        draft: Draft,
+        now: float,
+        wake_up: WakeUp,
     ) -> None:
-        self._watch.observe_containers(state, containers, now, wake_up)
+        self._watch.observe_containers(state, containers, due, now, wake_up)
         self.handover.observe_exits(state, self._node.engines.exited(self.id))
         self.handover.reconnecting = slots_to_reconnect(self.id, self._node, state, containers)
         if self.sync.is_synced:
-            waiting = self._stop_order.waiting(now, wake_up)
-            self._promises.update_promises(state, view, containers, waiting, draft, now, wake_up)
+            waiting = self._stop_order.waiting(now, wake_up)  # They keep their promises until their dependents exit.
+            due = [(promise, timer) for promise, timer in due if promise.slot not in waiting]
+            self._promises.update_promises(state, view, containers, due, draft, now, wake_up)
             inherit_homes(self._node, state, containers, draft)
             for slot in self.local_slots.admission.adoptable(state, view, containers):
                 self.local_slots.admission.claim(draft, state, view, slot)

@@ -307,7 +307,10 @@ class MemberNode(Protocol):
     def random_bytes(self, size_bytes: int) -> bytes: ...
 
     def evaluate(self, deployment: DeploymentId) -> None:
-        """Schedule an evaluation of the deployment."""
+        """Schedule a full evaluation of the deployment."""
+
+    def evaluate_changes(self, deployment: DeploymentId) -> None:
+        """Schedule an evaluation for a change of the deployment's document or containers, or for its timer."""
 
     @property
     def deployments(self) -> Mapping[DeploymentId, HeldDeployment]: ...

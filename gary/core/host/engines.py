@@ -140,7 +140,8 @@ class Engines:
             engine.set_containers(containers)
             engine.capacity = capacity or engine.capacity
         listed = engine.by_deployment
-        changed = (id for id in sorted(known.keys() | listed.keys()) if known.get(id) != listed.get(id))
+        ids = sorted(known.keys() | listed.keys())
+        changed = (id for id in ids if _differ(known.get(id, []), listed.get(id, [])))
         return EngineChange(before != (engine.away_since is None, engine.capacity), tuple(changed))
 
     def programs_seen(self, runtime: str, living: Collection[str]) -> bool:
@@ -283,3 +284,8 @@ class Engines:
         known = [capacity for capacity in seen if capacity is not None]
         cpus = max((capacity.cpus for capacity in known), default=0.0)
         return cpus, max((capacity.memory_bytes for capacity in known), default=0)
+
+
+def _differ(known: Sequence[Container], listed: Sequence[Container]) -> bool:
+    """The order does not count, because the result of an operation is appended."""
+    return known != listed and {each.id: each for each in known} != {each.id: each for each in listed}

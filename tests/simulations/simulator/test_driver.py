@@ -59,9 +59,9 @@ def test_an_idle_member_compares_its_document_and_reevaluates_it_once_a_minute(
     evaluations: list[float] = []
     evaluate = Deployment.evaluate
 
-    def record_evaluation(deployment: Deployment, now: float) -> None:
+    def record_evaluation(deployment: Deployment, now: float, **options: bool) -> None:
         evaluations.append(now)
-        evaluate(deployment, now)
+        evaluate(deployment, now, **options)
 
     monkeypatch.setattr(Deployment, "evaluate", record_evaluation)
     compared: list[str] = []

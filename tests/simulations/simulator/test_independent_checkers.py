@@ -31,8 +31,8 @@ from tests.simulations.support import app, cluster_of, settled
 
 SIMULATIONS = Path(simulations.__file__).parent
 SOURCES = [*sorted((SIMULATIONS / "checkers").glob("*.py")), SIMULATIONS / "observer.py"]
-COMPARES_DECISIONS = "decisions.py"
-"""This checker runs the product's decisions for two members and only expects equal results."""
+COMPARE_RESULTS = ("decisions.py", "resting.py")
+"""These run the product's decisions for two members, or in part and in full, and only expect equal results."""
 
 DATA_MODULES = {
     *(f"gary.core.deployments.documents.{name}" for name in ("document", "document_entries", "state")),
@@ -80,7 +80,7 @@ def decision_code_in(source):
     return found
 
 
-@pytest.mark.parametrize("file", [file for file in SOURCES if file.name != COMPARES_DECISIONS], ids=lambda f: f.stem)
+@pytest.mark.parametrize("file", [file for file in SOURCES if file.name not in COMPARE_RESULTS], ids=lambda f: f.stem)
 def test_a_checker_uses_no_decision_code_of_the_product(file):
     assert decision_code_in(file.read_text()) == []
 

@@ -13,6 +13,7 @@ from gary.core.deployments.containers.reconciler import (
     promised_container,
 )
 from gary.core.deployments.containers.restart_backoff import RestartState, has_crashed, observe, reset, settles_at_s
+from gary.core.deployments.containers.resting_slots import DueSlots
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.fact_values import REASON_LENGTH_MAX
 from gary.core.deployments.documents.promises import Promise
@@ -39,14 +40,16 @@ class ContainerWatch:
         self._restart_states, self._operations, self._outages = slots.restart_states, slots.operations, slots.outages
         self._schedules, self._manual_stops, self._handover = slots.schedules, slots.manual_stops, slots.handover
 
-    def observe_containers(self, state: State, containers: Containers, now: float, wake_up: WakeUp) -> None:
-        """Update the restart counters of this node's slots from their containers, and report failed containers."""
+    def observe_containers(
+        self, state: State, containers: Containers, due: DueSlots, now: float, wake_up: WakeUp
+    ) -> None:
+        """Update the restart counters of the ``due`` slots from their containers, and report failed containers."""
         self._slots.facts.observe(state, containers, now, wake_up)
-        stopped = self._observe_manual_stops(state, containers)
-        own_slots, paused = set(), self._slots.paused(state)
+        stopped = self._observe_manual_stops(state, containers, due)
+        own, paused = state.promises_of(self._node.node), self._slots.paused(state)
+        own_slots = {promise.slot for promise in own}
         self._slots.uncopied = {}
-        for promise in state.promises_of(self._node.node):
-            own_slots.add(promise.slot)
+        for promise, timer in due:
             policy = restart_policy(state, promise)
             if promise.slot in paused:
                 if not self._slots.awaits_lease(state, promised_container(state, containers, promise)):
@@ -74,7 +77,7 @@ class ContainerWatch:
             seen = observe(known, container, policy, now, has_data=self._has_data(state, promise, container))
             if container is not None:
                 limit_s, unwatched = timeout_of(state, promise), self._outages.was_unwatched(promise)
-                seen = with_timeout(known, seen, container, limit_s, self._node.clock, wake_up, was_unwatched=unwatched)
+                seen = with_timeout(known, seen, container, limit_s, self._node.clock, timer, was_unwatched=unwatched)
             if state.groups and _is_unfinished_job(state, promise):
                 seen = self._follow_job(promise.slot, container, seen)
             if seen.completed and state.versions.is_current(promise):
@@ -86,9 +89,9 @@ class ContainerWatch:
                     )
                 self._restart_states[promise.slot] = seen
             if seen.running and (settled_at := settles_at_s(seen, once_healthy=promise.once_healthy)) > now:
-                wake_up.by(settled_at)
+                timer.by(settled_at)
             if seen.retry_at_s > now:
-                wake_up.by(seen.retry_at_s)
+                timer.by(seen.retry_at_s)
         for slot in [slot for slot in self._restart_states if slot not in own_slots]:
             del self._restart_states[slot]
         self._handover.observe(state, containers, self._slots.uncopied, now, wake_up)
@@ -97,7 +100,6 @@ class ContainerWatch:
         self._schedules.retain(own_slots)
         self._slots.updater.retain(state, own_slots, is_on_disk=not self._sync.unwritten)
         self._outages.observe_engines(state)
-        own = state.promises_of(self._node.node)
         self._slots.crashes.retain(state, own)
         self._node.failures.observe(
             self._id, [failure for p in own for failure in self._failed_containers(state, p, containers)]
@@ -112,10 +114,10 @@ class ContainerWatch:
         is_server = service is not None and state.spec is not None and not is_job(state.spec, service)
         return has_crashed(known, seen, container) and is_server and not is_stopped
 
-    def _observe_manual_stops(self, state: State, containers: Containers) -> set[Slot]:
+    def _observe_manual_stops(self, state: State, containers: Containers, due: DueSlots) -> set[Slot]:
         """Return the slots whose containers were stopped by hand, and reset their restart counters."""
         stopped = set()
-        for promise in state.promises_of(self._node.node):
+        for promise, _ in due:
             container = promised_container(state, containers, promise)
             if self._manual_stops.observe(state, promise, container):
                 self._restart_states[promise.slot] = reset(container)

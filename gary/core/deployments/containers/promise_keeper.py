@@ -6,7 +6,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
 from dataclasses import replace
 from functools import partial
 
@@ -27,6 +26,7 @@ from gary.core.deployments.containers.outages import (
 )
 from gary.core.deployments.containers.reconciler import Containers, by_slot, outcome, promised_container
 from gary.core.deployments.containers.restart_backoff import RestartState
+from gary.core.deployments.containers.resting_slots import DueSlots
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.fact_values import REASON_LENGTH_MAX
@@ -79,15 +79,14 @@ class PromiseKeeper:
         state: State,
         view: ClusterView,
         containers: Containers,
-        waiting: Collection[Slot],
+        due: DueSlots,
         draft: Draft,
         now: float,
         wake_up: WakeUp,
     ) -> None:
-        """Bring this node's promises up to date with its containers, and add the changes to ``draft``.
+        """Bring the ``due`` promises up to date with their containers, and add the changes to ``draft``.
 
         This also records home nodes, hostnames, permanent failures, finished jobs, scheduled runs and updates.
-        ``waiting``: the slots of stopped services that keep their promises until their dependents have exited.
         """
         self._handover.observe_faults(state, view, now, wake_up)
         self._slots.dependencies.observe(state, view, containers, now, wake_up)
@@ -99,11 +98,11 @@ class PromiseKeeper:
             self._schedules.end_runs(state, containers, self._slots.paused(state), draft)
         restoring = waiting_slots(state, self._node.node)
         paused = self._slots.paused(state) if self._slots.stopped_for_now else {}
-        for promise in (own for own in state.promises_of(self._node.node) if own.slot not in waiting):
-            stated = while_restoring(state, self._current_promise(state, view, promise, containers, now, wake_up))
+        for promise, timer in due:
+            stated = while_restoring(state, self._current_promise(state, view, promise, containers, now, timer))
             if promise.slot in self._manual_stops and stated.state is not PromiseState.WITHDRAWN:
                 must_yield = self._handover.must_yield(state, promise.slot)
-                stated = self._manual_stops.reported(state, stated, wake_up, must_yield=must_yield)
+                stated = self._manual_stops.reported(state, stated, timer, must_yield=must_yield)
             if promise.slot in self._operations.without_data and give_way(state, draft, promise.node, promise.slot):
                 stated = self._withdrawn(promise, Withdrawal(DATA_ELSEWHERE))
             stated = _with_exposed_ports(state, containers, self._handover.completed(state, view, stated))
@@ -135,7 +134,7 @@ class PromiseKeeper:
             if is_scheduled(state, promise):
                 may_start = partial(self._may_begin_run, state, view, promise, stated)
                 present = containers.get(promise.slot, ())
-                self._schedules.follow_schedule(state, view, promise, present, may_start, draft, wake_up)
+                self._schedules.follow_schedule(state, view, promise, present, may_start, draft, timer)
             elif stated.state is not PromiseState.WITHDRAWN or self._is_removed(state, view, promise.slot):
                 if is_skipped(state, promise, stated):
                     self._restart_states[promise.slot] = RestartState(completed=True)
@@ -143,9 +142,9 @@ class PromiseKeeper:
                 restart_state = self._restart_states.get(promise.slot, RestartState())
                 if promise.slot not in self._slots.uncopied:
                     record_terminal_status(state, promise, stated, restart_state, draft)
-            self._updater.record_status(state, view, promise, stated, containers, draft, now, wake_up)
+            self._updater.record_status(state, view, promise, stated, containers, draft, now, timer)
             run = self._restart_states.get(promise.slot)
-            self._slots.crashes.record(state, view, stated, run, draft, now, wake_up)
+            self._slots.crashes.record(state, view, stated, run, draft, now, timer)
 
     def _may_begin_run(self, state: State, view: ClusterView, promise: Promise, stated: Promise) -> bool:
         """Whether the container of a scheduled job could start now. ``stated`` is the new version of ``promise``."""

@@ -51,8 +51,10 @@ class SlotSupervisor:
         self._last_errors: dict[Slot, str] = {}
         """The error of the last operation on each slot that has a container, so that a retry logs no new event."""
 
-    def operate(self, view: ClusterView, containers: Containers, now: float, wake_up: WakeUp) -> None:
-        """Start and stop containers so that they match this node's promises.
+    def operate(
+        self, view: ClusterView, containers: Containers, resting: Collection[Slot], now: float, wake_up: WakeUp
+    ) -> None:
+        """Start and stop containers so that they match this node's promises. ``resting`` slots need neither.
 
         A slot is started only once its promise is on disk, because the promise could be lost in a crash. For a stateful
         slot, the record that its data is on this node must be on disk too. A scheduled run starts only if the whole
@@ -79,6 +81,8 @@ class SlotSupervisor:
             unwanted = unwanted.union(paused)
         wanted: dict[Slot, Wanted] = {}
         for promise in state.promises_of(self._node.node):
+            if promise.slot in resting and promise.slot not in self._operations.busy:
+                continue  # A busy slot stays, because its old container must not begin another drain.
             service = state.versions.promised(promise)
             is_durable = promise.slot in durable_promises
             ready = is_durable and promise.boot_epoch == self._node.boot_epoch and not self._node.is_expelled
