@@ -22,6 +22,7 @@ COMPOSE := build/compose/bin/docker-compose
 NEWEST_COMPOSE := build/newest-compose/bin/docker-compose
 BACKUP_TOOLS := build/backup-tools/bin
 PROXY_TOOLS := build/proxy-tools/bin
+ACTIONLINT := build/actionlint/bin/actionlint
 SOAK := $(addprefix soak-,simulations engines platforms upgrades)
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Otherwise every test process compiles all modules and tests again.
@@ -68,6 +69,8 @@ check $(SOAK): export GARY_TEST_NEWEST_COMPOSE := $(abspath $(NEWEST_COMPOSE))
 check $(SOAK): export GARY_TEST_BACKUP_TOOLS := $(abspath $(BACKUP_TOOLS))
 check $(SOAK): export GARY_TEST_PROXY_TOOLS := $(abspath $(PROXY_TOOLS))
 check $(SOAK): $(STAMP) $(COMPOSE) $(NEWEST_COMPOSE) $(BACKUP_TOOLS) $(PROXY_TOOLS)
+soak-engines: export GARY_TEST_ACTIONLINT := $(abspath $(ACTIONLINT))
+soak-engines: $(ACTIONLINT)
 
 # The bytecode comes first, so that no import writes to the sources while check-caches copies them.
 check: ## Run everything that CI runs; needs root and the packages that .ci/run installs
@@ -177,6 +180,9 @@ $(BACKUP_TOOLS):
 
 $(PROXY_TOOLS):
 	micromamba create --quiet --yes --override-channels --channel conda-forge --prefix $(abspath build/proxy-tools) traefik=3.7 prometheus
+
+$(ACTIONLINT):
+	micromamba create --quiet --yes --override-channels --channel conda-forge --prefix $(abspath build/actionlint) actionlint=1.7 shellcheck
 
 lock: ## Update requirements.lock and requirements-agent.lock from pyproject.toml; ARGS=--upgrade takes newer versions
 	$(CHECK_PYTHON)

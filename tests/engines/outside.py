@@ -107,8 +107,8 @@ def dns_server(namespace: Path, address: str, answer: str, *, is_faulty: bool = 
 
 
 @contextlib.contextmanager
-def collector(namespace: Path, port: int) -> Iterator[list[str]]:
-    """Yield a list that receives the first line of each TCP connection to ``port``."""
+def collector(namespace: Path, port: int, *, keeps_reading: bool = False) -> Iterator[list[str]]:
+    """Yield a list that receives the first line, or all lines, of each TCP connection to ``port``."""
     lines: list[str] = []
 
     class Handler(socketserver.StreamRequestHandler):
@@ -116,6 +116,9 @@ def collector(namespace: Path, port: int) -> Iterator[list[str]]:
 
         def handle(self) -> None:
             lines.append(self.rfile.readline().decode().strip())
+            with contextlib.suppress(TimeoutError):  # The sender connects again.
+                while keeps_reading and (line := self.rfile.readline()):
+                    lines.append(line.decode().strip())
 
     with _serving(in_namespace(namespace, lambda: _TcpServer(("0.0.0.0", port), Handler))):
         yield lines

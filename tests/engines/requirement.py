@@ -87,6 +87,13 @@ def proxy_tools() -> Path:
     return Path(found)
 
 
+def actionlint() -> Path:
+    """Return the path of actionlint, with ShellCheck beside it. Skip or fail the test if it is missing."""
+    found = os.environ.get("GARY_TEST_ACTIONLINT", "")
+    _require("" if found else "GARY_TEST_ACTIONLINT is not set to the path of actionlint")
+    return Path(found)
+
+
 def require_btrfs() -> None:
     """Skip or fail the test unless btrfs images can be mounted and their snapshots sent."""
     _require("" if os.geteuid() == 0 and Path("/dev/loop-control").exists() else "images need root and loop devices")
