@@ -11,7 +11,7 @@ import socket
 import subprocess
 import time
 from collections.abc import AsyncIterator, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
 
@@ -34,10 +34,15 @@ from gary.core.io.backup_requests import (
     RestoreData,
     SaveData,
 )
+from gary.core.io.saved_file_requests import OfferBackupFiles
 from gary.spec import Retention
 from gary.spec.repositories import repository
-from gary.transfer.base import Blob
+from gary.transfer.base import CONTAINER_KEY, Blob, Ticket
+from gary.transfer.containers.channel import Channel
+from gary.transfer.containers.files import ContainerFiles, local_target
+from gary.transfer.errors import TransferFailed
 from gary.transfer.images.blob_store import Store, digest_of
+from gary.transfer.protocol import begin
 from gary.volumes.base import DataMount
 from gary.volumes.errors import DataError
 from tests.engines.requirement import backup_tools, require_copying, require_programs
@@ -93,6 +98,15 @@ async def restore(here: Host, request: SaveData, snapshot: str) -> None:
     await here.ask(here.preparing(request.data, is_former=True))
     await here.ask(RestoreData(request.access, {request.data.mount: (snapshot, PATH)}))
     await here.switch()
+
+
+def download(ticket: Ticket, path: str, target: Path) -> None:
+    connection = begin(socket.create_connection(("127.0.0.1", ticket.port)), ticket, CONTAINER_KEY, 60.0)
+    with closing(connection), closing(Channel(connection)) as channel:
+        files = ContainerFiles(channel)
+        files.download(
+            files.source(path, follows_link=False), local_target(str(target)), keeps_owners=False, warn=print
+        )
 
 
 @pytest.mark.long
@@ -243,6 +257,13 @@ async def test_sftp_uses_only_the_key_and_the_known_hosts_of_the_secret(
         (listed,) = await here.ask(ListSnapshots(trusting("server")))
         assert listed.time_s == pytest.approx(time.time(), abs=600)
         assert listed.id.startswith(saved.snapshot)
+        offer = OfferBackupFiles(trusting("server"), {"/data": (saved.snapshot, PATH, 0)})
+        used, unused = [(await here.ask(offer)).ticket for _ in range(2)]
+        await asyncio.to_thread(download, used, "/data", tmp_path / "copied")
+        assert (tmp_path / "copied/file").read_text() == "one"
+        await here.ask(EndJob("server"))
+        with pytest.raises((TransferFailed, ConnectionError)):
+            await asyncio.to_thread(download, unused, "/data", tmp_path / "late")
         await here.ask(ForgetSnapshots(trusting("server"), (listed.id,)))
         assert await here.ask(ListSnapshots(trusting("server"))) == ()
 
