@@ -41,7 +41,7 @@ PLACEHOLDERS = {
     "image: nginx": f"image: {REGISTRY}/nginx",
     "203.0.113.10": PUBLIC,
     "logs.example.com": address(CLIENT),
-    "https://git.example.com/shop.git": "/home/ci/origin",
+    "https://git.example.com/shop.git": "/srv/origin",
 }
 
 
@@ -137,9 +137,9 @@ def test_the_workflow_deploys_from_a_new_account(scene, ci_key):
     }
     variables = [f"{name}={settings[value.strip('${} ')]}" for name, value in step["env"].items()]
     checkout = {"compose.yaml": FILES["compose.yaml"], "site/index.html": "pushed"}
-    scene.home.run("useradd --create-home runner")
-    write_files(scene.home.root / "home/runner/work", checkout)
-    job = ["env", "--chdir=/home/runner/work", "RUNNER_TEMP=/home/runner", *variables, "bash", "-ec", step["run"]]
+    scene.home.run("useradd --create-home --home-dir /srv/runner runner")
+    write_files(scene.home.root / "srv/runner/work", checkout)
+    job = ["env", "--chdir=/srv/runner/work", "RUNNER_TEMP=/srv/runner", *variables, "bash", "-ec", step["run"]]
     print(scene.home.run(shlex.join(["runuser", "--user", "runner", "--", *job])))
     scene.wait_for_page("pushed")
 
@@ -148,9 +148,9 @@ def test_a_timer_deploys_each_commit_once(scene, ci_key):
     host = scene.home
 
     def commit(text):
-        write_files(host.root / "home/ci/origin", {"compose.yaml": FILES["compose.yaml"], "site/index.html": text})
+        write_files(host.root / "srv/origin", {"compose.yaml": FILES["compose.yaml"], "site/index.html": text})
         git = "runuser --user ci -- git -c user.name=test -c user.email=test@example.com"
-        host.run(f"cd /home/ci/origin; chown -R ci .; {git} init -b main; {git} add .; {git} commit -m {text}")
+        host.run(f"cd /srv/origin; chown -R ci .; {git} init -b main; {git} add .; {git} commit -m {text}")
 
     commit("cloned")
     write_files(host.root, {name[1:]: text for name, text in FILES.items() if name.startswith("/etc/systemd/")})
