@@ -26,7 +26,7 @@ from simulations.run import Run
 from simulations.scenarios.library import find
 from simulations.scenarios.reader import key_of
 from tests import docs_problems
-from tests.docs_tour import with_block
+from tests.docs_blocks import with_block
 from tests.engines.differential import differences
 from tests.routes import ROUTES
 

@@ -21,9 +21,13 @@ from urllib.parse import parse_qs, urlsplit
 
 import pytest
 from typer.main import get_command
+from typer.testing import CliRunner
 
+from gary.cli.access.key_file import VARIABLE as KEY_VARIABLE
 from gary.cli.app import app
-from gary.cli.demo.cluster import free_ports
+from gary.cli.connection.client import UnixConnection
+from gary.cli.demo.cluster import DemoCluster, free_ports
+from gary.cli.demo.engines import ProcessEngine
 from gary.compose import load
 from gary.config import resolve
 from gary.core.access.trust import join_request
@@ -31,27 +35,14 @@ from gary.core.backups.catalog import MANIFEST_FORMAT
 from gary.core.deployments.scheduling.failover_delay import failover_delay_s
 from gary.core.nodes.node_profile import PROTOCOL
 from gary.model import formats
+from gary.protocol import operations as ops
 from gary.runtime import process_records
 from gossip import VERSIONS
 from gossip.connections import framing
 from simulations import result, trace
+from tests.docs_blocks import block
 from tests.docs_reference import BLOCKS, DOCS, REFERENCE, written
-from tests.docs_tour import (
-    FILE,
-    PAGE,
-    PROMPT,
-    README,
-    SAMPLE,
-    STEPS,
-    TRANSCRIPT,
-    Command,
-    PowerCut,
-    Tour,
-    block,
-    glimpse,
-    in_process,
-    tour,
-)
+from tests.docs_tour import PAGE, README, SETTINGS, glimpse, settings
 from tests.routes import ROUTES
 
 REPOSITORY = Path(__file__).parents[1]
@@ -65,8 +56,6 @@ PAGES = (
 LINK = re.compile(r"(?<!!)\[[^\]]*\]\(([^)\s]+)\)")
 FENCE = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 TYPED = re.compile(r"^(?:node-\d)?[$#] (.*)$", re.MULTILINE)
-HEADING = re.compile(r"^[A-Z]+(?: {1,}[A-Za-z0-9-]+)*$")
-SLOT = re.compile(r"\b(?:web|worker)/\d+\b")
 
 page = pytest.mark.parametrize("path", PAGES, ids=lambda path: str(path.relative_to(REPOSITORY)))
 
@@ -277,63 +266,33 @@ def test_metrics_in_the_reference_are_counted_somewhere() -> None:
     assert not missing
 
 
-def test_the_tour_shows_the_sample_and_its_steps_and_the_readme_some_of_it() -> None:
-    text = PAGE.read_text(encoding="utf-8")
-    assert block(text, FILE) == f"```yaml\n{SAMPLE.read_text(encoding='utf-8')}```\n", "python -m tests.docs_tour"
-    shown = [(match[1], match[2]) for match in map(PROMPT.fullmatch, block(text, TRANSCRIPT).splitlines()) if match]
-    assert shown == [(step.node, f"gary {step.arguments}") for step in STEPS if isinstance(step, Command)]
-    assert block(README.read_text(encoding="utf-8"), TRANSCRIPT) == glimpse(text)
-
-
 @pytest.mark.long
-def test_the_commands_of_the_tour_do_what_the_page_shows() -> None:
-    """Skip the host failure, which is slow. The tests of the demo and of the simulator cover it."""
-    recorded = dict(_scenes(block(PAGE.read_text(encoding="utf-8"), TRANSCRIPT)))
-    deployed = set(SLOT.findall(recorded["node-2$ gary promises shop"]))
-    cut = next(index for index, step in enumerate(STEPS) if isinstance(step, PowerCut))
-    again = {step for step in STEPS[:cut] if isinstance(step, Command)}
-    steps = (*STEPS[:cut], *(step for step in STEPS[cut + 1 :] if step not in again))
-    with tour(in_process) as walked:
-        for scene in walked.play(steps):
-            assert scene.exit_code == 0, scene.text
-            ((prompt, output),) = _scenes(scene.text)
-            expected = recorded[prompt]
-            assert _headings(output) == _headings(expected), scene.text
-            shown = set(SLOT.findall(output))
-            if "scale" in prompt or "deploy" in prompt:
-                # The page shows terminal output. Without a terminal, the progress lines of each slot remain too.
-                assert set(SLOT.findall(expected)) <= shown <= deployed, scene.text
-            elif "events" not in prompt:
-                assert shown == set(SLOT.findall(expected)), scene.text
-        _check_metrics(walked)
+def test_an_agent_reports_only_metrics_that_the_reference_has(tmp_path: Path) -> None:
+    file = tmp_path / "shop.yaml"
+    file.write_text("name: shop\nservices: {worker: {x-gary: {runtime: process}, command: sleep 1000}}\n")
+    with contextlib.closing(DemoCluster(ProcessEngine(), 3)) as cluster:
+        cluster.wait_until_up()
+        first, *others = cluster.agents
+        token = first.client.call(ops.INVITE, uses=len(others))["token"]
+        for agent in others:
+            agent.client.call(ops.JOIN, token=token)
+        socket = first.state_dir / "agent.sock"
+        for command in (f"deploy {file}", "scale shop worker=3", "status shop", "logs shop", "remove shop"):
+            words = ["--socket", str(socket), *command.split()]
+            done = CliRunner().invoke(app, words, env={KEY_VARIABLE: str(first.key_file)})
+            assert done.exit_code == 0, done.output
+        with contextlib.closing(UnixConnection(socket, PROGRAM_TIMEOUT_S)) as connection:
+            connection.request("GET", "/metrics", headers={"Host": "gary"})
+            reported = set(re.findall(r"^(gary_\w+) ", connection.getresponse().read().decode(), re.MULTILINE))
+    assert "gary_node_alive_members" in reported
+    by_route_or_cause = re.compile(r"gary_(api_(requests|errors)|gossip_drop)_\w+_total")
+    assert not [name for name in reported - _metrics_in_the_reference() if not by_route_or_cause.fullmatch(name)]
 
 
-def _check_metrics(walked: Tour) -> None:
-    known = _metrics_in_the_reference()
-    reported = set(re.findall(r"^(gary_\w+) ", walked.metrics("node-1"), re.MULTILINE))
-    patterns = (r"gary_api_(requests|errors)_\w+_total", r"gary_gossip_drop_\w+_total")
-    assert not [name for name in reported - known if not any(re.fullmatch(pattern, name) for pattern in patterns)]
-
-
-def _scenes(transcript: str) -> list[tuple[str, str]]:
-    """Split a transcript into pairs of command line and output. The outputs of a repeated command are joined."""
-    scenes: dict[str, list[str]] = {}
-    output: list[str] = []
-    for line in transcript.splitlines():
-        if PROMPT.fullmatch(line):
-            output = scenes.setdefault(line, [])
-        elif not line.startswith(("```", "# ")):
-            output.append(line)
-    return [(prompt, "\n".join(lines)) for prompt, lines in scenes.items()]
-
-
-def _headings(output: str) -> set[tuple[str, ...]]:
-    """Return the table headings in ``output``, without the per-node columns.
-
-    Those columns vary: on a busy machine, a node may volunteer too late to become a member of the deployment.
-    """
-    lines = (re.sub(r" +", " ", re.sub(r"node-\d SAYS", "", line)) for line in output.splitlines())
-    return {tuple(line.split()) for line in lines if HEADING.fullmatch(line)}
+def test_the_tour_shows_its_settings_and_the_readme_some_of_its_scenes() -> None:
+    text = PAGE.read_text(encoding="utf-8")
+    assert block(text, SETTINGS.name) == settings(), "python -m tests.docs_tour"
+    assert block(README.read_text(encoding="utf-8"), "tour") == glimpse(text)
 
 
 @pytest.mark.long

@@ -270,11 +270,12 @@ def in_parallel(work: Callable[[T], R], items: Iterable[T]) -> list[R]:
 class Cluster:
     """Hosts connected to one switch. Each test decides which of the ``hosts`` run an agent."""
 
-    def __init__(self, directory: Path, size: int, *, is_small: bool = False) -> None:
+    def __init__(self, directory: Path, size: int, *, is_small: bool = False, prefix: str = "h") -> None:
         self._directory = directory
         self.switch = Switch()
         self.hosts = [
-            Host(self.switch, directory, directory.name, number, is_small=is_small) for number in range(1, size + 1)
+            Host(self.switch, directory, directory.name, number, f"{prefix}{number}", is_small=is_small)
+            for number in range(1, size + 1)
         ]
         self.replay = ""
         self.is_used = False
@@ -541,15 +542,15 @@ def _state(host: Host) -> str:
 
 @contextlib.contextmanager
 def cluster(
-    size: int, *, has_disks: bool = False, is_socket_activated: bool = False, is_small: bool = False
+    size: int, *, has_disks: bool = False, is_socket_activated: bool = False, is_small: bool = False, prefix: str = "h"
 ) -> Iterator[Cluster]:
     """Yield ``size`` hosts with engines, and remove them afterwards, even after an error.
 
     With ``has_disks``, each host has its own ``Disk``. Such a cluster cannot be ``reset``. ``Engine`` explains
-    ``is_socket_activated``. With ``is_small``, each host has a disk and ``Limits``.
+    ``is_socket_activated``. With ``is_small``, each host has a disk and ``Limits``. Their names begin with ``prefix``.
     """
     with workspace() as directory:
-        hosts = Cluster(directory, size, is_small=is_small)
+        hosts = Cluster(directory, size, is_small=is_small, prefix=prefix)
         for host in hosts.hosts:
             host.engine.is_socket_activated = is_socket_activated
         for host in hosts.hosts if has_disks or is_small else ():

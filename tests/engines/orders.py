@@ -86,29 +86,13 @@ class Orders:
 
         return self._cluster.eventually(ask, PATIENCE_S, f"{method} {path} answers {beginning!r}")
 
-    def settle(self, *, held: str = "") -> None:
-        """Wait until all slots except ``held`` are healthy on live hosts, and no other container runs."""
+    def settle(self) -> None:
+        """Wait until all slots are healthy on live hosts, and no other container runs."""
         names = {host.name for host in self.live}
 
         def is_settled() -> bool:
-            slots = self.slots()
-            if held and slots.pop(held)["state"] != "held":
-                return False
-            are_healthy = all(slot["state"] == "healthy" and slot["node_name"] in names for slot in slots.values())
-            return are_healthy and self._cluster.each_once(set(SERVERS) - {held}, self.live)
+            slots = self.slots().values()
+            are_healthy = all(slot["state"] == "healthy" and slot["node_name"] in names for slot in slots)
+            return are_healthy and self._cluster.each_once(SERVERS, self.live)
 
-        self._cluster.eventually(
-            is_settled, PATIENCE_S, f"all replicas run on {sorted(names)}; held: {held or 'nothing'}"
-        )
-
-    def bring_back(self, host: Host) -> None:
-        host.power_on()
-        host.enable_firewall()
-        host.agent.start()
-
-        def is_converged() -> bool:
-            statuses = [each.agent.ask("/v1/deployments/orders") for each in self.hosts]
-            return all((each["state"], each["resilience"]["have"]) == ("whole", len(self.hosts)) for each in statuses)
-
-        self._cluster.eventually(is_converged, PATIENCE_S, f"{host} is back")
-        self.settle()
+        self._cluster.eventually(is_settled, PATIENCE_S, f"all replicas run on {sorted(names)}")
