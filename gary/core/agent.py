@@ -139,6 +139,7 @@ class Agent:
             here.advertising.publish_soon()
         self._stored = Stored()
         here.observe()
+        here.advance_purges()
         here.emit([SetAlarm(Alarm("observe", "", 0), OBSERVE_S)])
         return self._finish()
 
@@ -246,6 +247,7 @@ class Agent:
                 here.observe(is_routine=True)
                 here.emit([SetAlarm(alarm, OBSERVE_S)])
                 here.losses.review()
+                here.advance_purges()
                 here.trust.hold.review()
                 grants = (grant for each in here.deployments.values() for grant in each.state.operators.values())
                 here.trust.expiry_watch.review(grant.expires_s for grant in grants)

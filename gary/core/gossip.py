@@ -114,6 +114,8 @@ class Gossip:
             here.losses.node_came(node)
             here.trust.hold.end_soon_if_accepted()
             self._notify_of_removals(node)
+        if change is NodeChange.CAME or status is Status.LEFT:
+            here.advance_purges()
         if status is Status.DEAD and before is not Status.DEAD:
             here.restart_grace.consider(node)
         if change is not NodeChange.NONE:
@@ -187,7 +189,7 @@ class Gossip:
         if advertisement is None or epoch is None:
             return
         for id in advertisement.names:
-            is_removed = id in here.tombstones and id not in here.deployments
+            is_removed = id in here.tombstones and id not in here.deployments and not here.awaits_purge(id, node)
             if is_removed and self._removal_notices.allows((node, epoch, id), here.clock.now):
                 here.notify_removed(node, id)
 

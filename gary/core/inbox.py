@@ -60,7 +60,7 @@ class Inbox:
                 self._here.counters["messages_unknown"] += 1
             elif sender in self._here.cluster.refused:
                 self._received_from_refused(sender, message)
-            else:
+            elif not self._here.is_withheld(sender, message):
                 self._received(sender, message)
         except MalformedMessage:
             self._here.counters["messages_malformed"] += 1
@@ -236,6 +236,8 @@ def _reason_to_decline(here: Node, invitation: Invitation) -> str:
     """
     if here.advertising.is_leaving or (here.advertising.is_draining and invitation.slots):
         return "the node is draining"
+    if here.is_purging(invitation.deployment):
+        return "the node is still deleting the data of an earlier deploy"
     if here.write_queue.failure:
         return "the node cannot write to its disk"
     return "the node was expelled from the cluster" if here.is_expelled else ""

@@ -30,6 +30,7 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_entries import MAPS
 from gary.core.deployments.documents.document_write_rules import permit, permit_in
+from gary.core.deployments.documents.members import MemberRole
 from gary.core.deployments.documents.membership_proofs import digest, proof_of_instance
 from gary.core.deployments.documents.pending_deploy import PendingDeploy
 from gary.core.deployments.documents.state import State
@@ -42,7 +43,7 @@ from gary.core.host.host_checks import EngineChecks, StorageChecks
 from gary.core.images.manager import ContentManager
 from gary.core.io.effects import Effect, Exit, Expel, Observe
 from gary.core.io.io_requests import IoRequests
-from gary.core.messaging.messages import Gone
+from gary.core.messaging.messages import Gone, Message
 from gary.core.messaging.outbox import Outbox
 from gary.core.messaging.rpc import Requests
 from gary.core.networks.floating.manager import AddressManager
@@ -76,6 +77,7 @@ from gossip import PROFILES, Advertisement, JoinFailed, Peer, Status, Swim, Swim
 from gossip import Effect as SwimEffect
 
 if TYPE_CHECKING:
+    from gary.core.commands.volumes.purger import Purger
     from gary.core.notifications.manager import NotificationManager
 
 ABANDONED_GRACE_S = 10.0
@@ -149,7 +151,7 @@ class Node:
         self.enrolment = Enrolment(boot)
         self.standing = TrustState(boot.key, boot.cluster, stored.records[Table.TRUST])
         self.invitations = Invitations(stored.records[Table.TRUST])
-        self.tombstones = Tombstones(stored.records[Table.TOMBSTONE])
+        self.tombstones = Tombstones(stored.records[Table.TOMBSTONE], stored.records[Table.DEPLOYMENT])
         self.retained_data = RetainedData(stored.records[Table.DEPLOYMENT])
         self.data_uses = DataUses(stored.records[Table.DEPLOYMENT])
         self.directories = KnownDirectories(stored.records[Table.DEPLOYMENT], self.persist)
@@ -165,7 +167,9 @@ class Node:
             expelled=self.standing.ledger.expulsions,
             versions=settings.speaks,
         )
-        self.outbox = Outbox(self.swim, self.clock, self.perform_swim, lambda node: node in self.cluster.refused)
+        self.outbox = Outbox(
+            self.swim, self.clock, self.perform_swim, lambda node: node in self.cluster.refused, self.is_withheld
+        )
         self.requests = Requests(
             self.outbox.send,
             self.next_number,
@@ -225,6 +229,7 @@ class Node:
             self.advertising,
             self.events.tell,
             self.losses.name_of,
+            self.tombstones.awaits,
         )
         self.trust = Trust(self, stored_records.read_present_at(stored.records[Table.NODE]))
         self.restart_grace = AgentRestartGrace(
@@ -287,6 +292,7 @@ class Node:
         self.borrowers = Borrowers(self)
         self.addresses = AddressManager(self)
         self.notifications: NotificationManager | None = None
+        self._purger: Purger | None = None
         self._told_too_old = RateLimit(TOO_OLD_AGAIN_S)
 
     # Effects
@@ -473,6 +479,40 @@ class Node:
             self.advertising.publish_soon()
         self._forget_directories(deployment)
 
+    def forget_purged_data(self, deployment: DeploymentId, stays: Callable[[str], bool]) -> None:
+        """Drop the records of a removed deployment's data on all hosts, except those of the sources that stay."""
+        writes = self.retained_data.keep_only(deployment, stays)
+        if writes := writes + ([] if self.retained_data.of(deployment) else self.data_uses.forget(deployment)):
+            self.persist(writes)
+            self.advertising.publish_soon()
+        self._forget_directories(deployment)
+
+    def advance_purges(self) -> None:
+        """Continue the work of ``gary remove --volumes``. An agent that never has any loads no code for that."""
+        if self.tombstones.purges:
+            from gary.core.commands.volumes.purger import Purger
+
+            self._purger = self._purger or Purger(self)
+            self._purger.advance()
+
+    def is_purging(self, deployment: DeploymentId) -> bool:
+        """Whether this host deletes the deployment's data, or is about to."""
+        is_expected = self.tombstones.expected.get(deployment, 0.0) > self.clock.now
+        return is_expected or self.tombstones.awaits(deployment, self.node)
+
+    def awaits_purge(self, deployment: DeploymentId, node: NodeId) -> bool:
+        """Whether ``node`` may have data or a document that it must delete before it takes part in a later deploy."""
+        if not self.tombstones.awaits(deployment, node):
+            return False
+        member = self.deployments[deployment].state.members.get(node) if deployment in self.deployments else None
+        return member is None or member.role is not MemberRole.MEMBER
+
+    def is_withheld(self, node: NodeId, message: Message) -> bool:
+        """Whether ``message`` must be neither sent to ``node`` nor taken from it."""
+        if not self.tombstones.purges or isinstance(message, Gone):
+            return False
+        return self.awaits_purge(getattr(message, "deployment", ""), node)
+
     def _forget_directories(self, deployment: DeploymentId) -> None:
         """Drop the records of a deployment's directories once no later deploy would return to this host."""
         if deployment not in self.deployments and all(home.node for home in self.retained_data.of(deployment)):
@@ -608,7 +648,7 @@ class Node:
         """Drop a removed deployment from this node, and store a tombstone for its ``instances``."""
         name = self.deployments[deployment].name
         self.losses.removed_here(deployment)
-        self._drop(deployment, self.tombstones.add(deployment, instances))
+        self._drop(deployment, instances)
         self.events.tell(
             "removed", "the deployment was removed, and its containers on this node are gone", deployment=name
         )
@@ -631,11 +671,31 @@ class Node:
             del self.left_deployments[next(iter(self.left_deployments))]
         self.events.tell("left", "this node no longer takes part in the deployment", deployment=name)
 
-    def _drop(self, deployment: DeploymentId, *writes: Write) -> None:
+    def data_owners(self, deployment: DeploymentId) -> tuple[set[str], set[str]]:
+        """Return the digests of the instances in which this host has taken part since its last purge.
+
+        Also return the keys, in hex, that have created them. An instance that is no preview has an empty one.
+        """
+        digests, later, noted = self.tombstones.uses(deployment)
+        instances, creators = {*digests, *map(digest, later)}, {*noted, *[""] * bool(later)}
+        if deployment in self.deployments:
+            state = self.deployments[deployment].state.before_removal
+            creators = {state.creator.hex(), *(creators if instances else ())}
+            instances.update(digest(generation.instance) for generation in state.specs)
+        return instances, creators
+
+    def _drop(self, deployment: DeploymentId, removed: Sequence[str] | None = None) -> None:
+        owners = self.data_owners(deployment)
+        writes: list[Write] = [] if removed is None else [self.tombstones.add(deployment, removed)]
         dropped = self.deployments[deployment]
         homes = homes_to_retain(dropped.state, self.node, self.cluster.expelled, self.cluster.display_name)
-        if dropped.state.is_removed and any(not home.node for home in homes):
+        last = dropped.state.before_removal
+        # The key of a preview must not choose the name that an image has in the engine.
+        is_kept = any(not home.node for home in homes) and not last.creator and not self.is_purging(deployment)
+        if dropped.state.is_removed and is_kept:
             self.supply.leave_images(deployment)
+        if not last.is_shared_resource:
+            writes.append(self.tombstones.note_uses(deployment, *owners))
         del self.deployments[deployment]
         self.advertising.reservations.invalidate(deployment)
         self.failures.keep_only(self.deployments)
@@ -652,6 +712,7 @@ class Node:
         self._forget_directories(deployment)
         self.advertising.publish()
         self.orphans.look_soon()
+        self.advance_purges()
 
     def evaluate(self, deployment: DeploymentId) -> None:
         """Schedule the deployment to be reconciled at the end of the current input, or soon after if many are."""

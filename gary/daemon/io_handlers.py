@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from gary.daemon.drills.drill_data import DrillData
     from gary.daemon.networks.served_certificates import ServedCertificates
     from gary.daemon.notifications.delivery import Notifications
+    from gary.daemon.volumes.created_data import HostCreatedData
     from gary.daemon.volumes.directory_inspection import DirectoryInspector
 
 HANDLERS: Final[Mapping[str, str]] = {
@@ -101,6 +102,8 @@ HANDLERS: Final[Mapping[str, str]] = {
     "FindData": "data.find",
     "CountCopied": "data.count_copied",
     "KeepCopies": "data.keep_copies",
+    "ListCreatedData": "created_data.find",
+    "DeleteCreatedData": "created_data.delete",
     "CheckDataHost": "data.copies.check",
     "OfferData": "data.copies.offer",
     "PrepareCopy": "data.copies.prepare",
@@ -196,6 +199,12 @@ class IoHandlers:
         from gary.daemon.volumes.directory_inspection import DirectoryInspector
 
         return DirectoryInspector(self.runtimes, self.files, self.data)
+
+    @cached_property
+    def created_data(self) -> HostCreatedData:
+        from gary.daemon.volumes.created_data import HostCreatedData
+
+        return HostCreatedData(self.runtimes.values(), self.data)
 
     @cached_property
     def drills(self) -> DrillData:

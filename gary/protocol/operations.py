@@ -62,6 +62,7 @@ LEAVE_TIMEOUT_S = 120.0
 DRAIN_TIMEOUT_S = 120.0
 REBALANCE_TIMEOUT_S = 600.0
 DRILL_TIMEOUT_S = 3600.0
+PURGE_TIMEOUT_S = 300.0
 NEWEST_BACKUP = "newest"
 
 
@@ -82,6 +83,11 @@ class Caller(Flag):
     """These three sign a command that names no deployment, with a key that has the role for the cluster."""
     NODE_MANAGER = auto()
     """The holder of a key that is granted for the cluster without a role, in a signed command."""
+    CREATOR = auto()
+    """It signs a command for an application that its key has created, or may create, with a grant for a pattern.
+
+    Such a key is also a ``DEPLOYER`` of what it has created.
+    """
     MEMBER = auto()
     """Another member of the deployment whose ID is in the argument ``deployment``."""
     NODE = auto()
@@ -165,7 +171,7 @@ _SOCKET, _NO_KEY, _MEMBER, _NODE = Caller.SOCKET, Caller.KEY_SOCKET, Caller.MEMB
 _ADMIN, _CLUSTER_ADMIN = _SOCKET | Caller.ADMIN, _SOCKET | Caller.CLUSTER_ADMIN
 _DEPLOY, _CLUSTER_DEPLOY = _ADMIN | Caller.DEPLOYER, _CLUSTER_ADMIN | Caller.CLUSTER_DEPLOYER
 _VIEW, _CLUSTER_VIEW = _DEPLOY | Caller.VIEWER, _CLUSTER_DEPLOY | Caller.CLUSTER_VIEWER
-_MANAGE = _CLUSTER_ADMIN | Caller.NODE_MANAGER
+_MANAGE, _CREATOR = _CLUSTER_ADMIN | Caller.NODE_MANAGER, Caller.CREATOR
 _STREAMS, _ON_FULL_DISK, _ON_NETWORKS = Trait.STREAMS, Trait.ON_FULL_DISK, Trait.ON_NETWORKS
 _OWN_NODE, _UNINTERRUPTIBLE = Trait.CHANGES_OWN_NODE, Trait.UNINTERRUPTIBLE
 _HEALTH = Trait.REPORTS_HEALTH | _ON_FULL_DISK | _ON_NETWORKS
@@ -283,6 +289,13 @@ GRANT_CLUSTER: Operation[access.GrantReply] = Operation(
     _GRANT[1],
     traits=_UNINTERRUPTIBLE,
 )
+GRANT_PATTERN: Operation[access.GrantReply] = Operation(
+    "grant_pattern",
+    {_CLUSTER_ADMIN: "access.grants:grant_pattern"},
+    "POST /v1/pattern-grants",
+    *(*_GRANT, _TERMS[2], Field("pattern", text(63)), Field("domains", strings, None)),
+    traits=_UNINTERRUPTIBLE,
+)
 REVOKE_KEY: Operation[access.GrantReply] = Operation(
     "revoke_key",
     {_CLUSTER_ADMIN: "access.grants:revoke_key"},
@@ -291,7 +304,12 @@ REVOKE_KEY: Operation[access.GrantReply] = Operation(
     traits=_UNINTERRUPTIBLE,
 )
 CHECK_GRANT: Operation[access.CheckGrantReply] = Operation(
-    "check_grant", {_NODE: "access.shared_grants:answer"}, "", _ID, Field("key", text(64))
+    "check_grant",
+    {_NODE: "access.shared_grants:answer"},
+    "",
+    _ID,
+    Field("key", text(64)),
+    Field("domains", strings, None),
 )
 HELLO: Operation[routing.HelloReply] = Operation("hello", {DEPLOYMENT_KEYS: "access.grants:hello"})
 _RELAY = (_NODE_ID, Field("envelope", text(3 * 1024 * 1024)), Field("timeout_s", seconds(), 30.0))
@@ -434,7 +452,7 @@ _NO_WAY_BACK = Field("no_way_back", flag, False)  # Only Gary 0.17 acts on it.
 _CHANGE = (_SPEC, _DRY_RUN, _REPLACE, _NO_WAY_BACK, _CREDENTIAL)
 DEPLOY: Operation[deploy.DeployReply] = Operation(
     "deploy",
-    {_DEPLOY | _CLUSTER_DEPLOY: "deploy.deploy:deploy"},
+    {_DEPLOY | _CLUSTER_DEPLOY | _CREATOR: "deploy.deploy:deploy"},
     "POST /v1/deployments",
     *_CHANGE,
     Field("take_over", flag, False),
@@ -445,7 +463,23 @@ DEPLOY: Operation[deploy.DeployReply] = Operation(
     traits=_MAY_BE_NEW,
 )
 REMOVE: Operation[deploy.RemoveReply] = Operation(
-    "remove", {_ADMIN: "deploy.remove:remove"}, "DELETE /v1/deployments/{app}", traits=_ON_NETWORKS
+    "remove", {_ADMIN | _CREATOR: "deploy.remove:remove"}, "DELETE /v1/deployments/{app}", traits=_ON_NETWORKS
+)
+PURGE: Operation[volumes.PurgeReply] = Operation(
+    "purge",
+    {_ADMIN | _CLUSTER_ADMIN | _CREATOR: "deploy.purge:purge"},
+    f"{_POST}/purge",
+    *(_DRY_RUN, Field("expected", strings, None), Field("timeout_s", seconds(), PURGE_TIMEOUT_S)),
+    traits=_STREAMS | _MAY_BE_NEW,
+)
+LIST_OWN_DATA: Operation[volumes.OwnDataReply] = Operation(
+    "list_own_data", {_NODE: "volumes.purge_host:report"}, "", _ID, Field("proof", text(64)), Field("soon", flag, False)
+)
+PURGE_HOST: Operation[common.Empty] = Operation(
+    "purge_host",
+    {_NODE: "volumes.purge_host:accept"},
+    "",
+    *(_ID, Field("instances", strings), Field("spared", strings), Field("hosts", strings)),
 )
 SCALE: Operation[deploy.DeployReply] = Operation(
     "scale", {_DEPLOY: "deploy.scale:scale"}, f"{_POST}/scale", Field("services", replica_counts)
@@ -536,7 +570,7 @@ _ARTIFACTS += (Field("built", array, None), Field("blobs", array, None))
 _RESOLVE = (_SPEC, _DRY_RUN, _REPLACE, *_ARTIFACTS, Field("kept", mapping, None), _USE_DATA, _NEW_DATA)
 RESOLVE: Operation[images.ResolveReply, images.ResolveItem] = Operation(
     "resolve",
-    {_DEPLOY | _CLUSTER_DEPLOY: "images.resolve:resolve"},
+    {_DEPLOY | _CLUSTER_DEPLOY | _CREATOR: "images.resolve:resolve"},
     "POST /v1/resolve",
     *_RESOLVE,
     _SERVICES,

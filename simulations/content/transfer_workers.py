@@ -42,6 +42,7 @@ from gary.transfer.base import Blob, Content, Image, Source, Ticket
 from simulations.clock import Clock
 from simulations.content import surveys
 from simulations.content.backup_repositories import BackupRepositories
+from simulations.content.created_data import CreatedDataHandlers
 from simulations.content.data_copies import DataCopies, Steps
 from simulations.content.drill_data import DrillData
 from simulations.content.fence_workers import FenceWorkers
@@ -110,6 +111,7 @@ class TransferWorkers:
             **self.copies.handlers,
             **self.backups.handlers,
             **self.drills.handlers,
+            **CreatedDataHandlers(clock, self._engine).handlers,
             **self.stores.handlers,
             **self.fences.handlers,
         }

@@ -21,13 +21,16 @@ if TYPE_CHECKING:
 @subcommand(
     "gary grant shop 5f1c…:9a04…:77e2… --with-shared --role deploy --expires 90d",
     "gary grant --cluster 5f1c…:03be… --role view",
+    "gary grant 'shop-pr-*' 5f1c…:03be… --domain '*.preview.example.com'",
     "gary grant --list",
     "gary grant shop 5f1c… --revoke",
     "gary grant --everywhere 5f1c… --revoke",
 )
 def grant(
     context: typer.Context,
-    app: Annotated[str | None, typer.Argument(metavar="[APP]", help="Name of the deployed application.")] = None,
+    app: Annotated[
+        str | None, typer.Argument(metavar="[APP]", help="Name of the deployed application, or a pattern with one *.")
+    ] = None,
     operator: Annotated[
         str | None,
         typer.Argument(metavar="[KEY]", help="Credential that the other user gets from 'gary key APP'."),
@@ -45,6 +48,14 @@ def grant(
     ] = None,
     expires: Annotated[
         str | None, typer.Option(metavar="DURATION", help="End the access after this time, such as 12h or 90d.")
+    ] = None,
+    domains: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--domain",
+            metavar="PATTERN",
+            help="With a pattern: a domain that its applications may have. Can be repeated.",
+        ),
     ] = None,
     revoke: Annotated[
         bool, typer.Option("--revoke", help="Revoke access instead. The key without its watchword is enough.")
@@ -88,6 +99,9 @@ def grant(
 
     To deploy an application, a user also needs access to its external secrets and shared networks. With the role admin,
     that includes the right to change them, also where other applications use them.
+
+    With a pattern, the key can create applications with such names, and change or remove only those. It has the role
+    deploy for them, without fixed ports and routing labels. The * stands for letters, digits and hyphens.
     """
     from gary.cli.access import grants
     from gary.cli.access.shared_grants import change_access
@@ -97,6 +111,12 @@ def grant(
         raise BadInput(f"invalid role {role!r}: expected view, deploy or admin")
     if (role or expires is not None) and (revoke or as_list):
         raise BadInput("--role and --expires cannot be combined with --revoke or --list")
+    is_pattern = "*" in (app or "")
+    if domains and (revoke or as_list or not is_pattern):
+        raise BadInput("--domain needs a pattern and a key: gary grant 'shop-pr-*' KEY --domain DOMAIN")
+    if is_pattern and (with_shared or as_list or role not in (None, "deploy")):
+        hint = "grant a secret with: gary grant secret.NAME KEY --role deploy"
+        raise BadInput("a pattern takes no --with-shared, no --list and no role but deploy", hint=hint)
     if role == "view" and with_shared:
         raise BadInput("the role view needs no access to secrets and networks", hint="leave out --with-shared")
     terms = grants.Terms(role, None if expires is None else parse_duration_s(expires), revoke)
@@ -118,6 +138,11 @@ def grant(
         if with_shared:
             raise BadInput("--cluster cannot be combined with --with-shared, which applies to an application")
         answer, subject = _change_cluster(client(context), without_seed(cluster), terms), "the cluster"
+    elif app and operator and is_pattern:
+        arguments = {"pattern": app, "domains": domains, "expires_s": terms.expires_s, "revoke": revoke}
+        with progress_message(f"updating access to {app}"):
+            answer = client(context).call(ops.GRANT_PATTERN, operator=without_seed(operator), **arguments)
+        subject = f"its own applications {app}"
     elif app and operator and with_shared:
         change_access(client(context), app, operator, terms, as_json=as_json)
         return

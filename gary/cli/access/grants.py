@@ -28,9 +28,10 @@ if TYPE_CHECKING:
     from gary.protocol.replies.access import AdmitReply, GrantReply, GrantRow
 
     class ListedGrant(GrantRow):
-        """``application`` is None for the cluster."""
+        """``application`` is None for the cluster. Only a pattern has ``domains``."""
 
         application: str | None
+        domains: list[str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,7 +99,7 @@ def grants_of(agent: Client, key: str) -> list[ListedGrant]:
 def _all_rows(agent: Client, app: str | None) -> list[ListedGrant]:
     """Return the grants for the cluster, and for ``app`` or all deployments. A warning names each missing part."""
     with progress_message("reading the grants"):
-        rows = list(_if_available("the cluster", lambda: _rows(agent.call(ops.TRUST)["grants"], None)))
+        rows = list(_if_available("the cluster", partial(_rows_of_cluster, agent)))
         if app:
             return rows + _rows_of(agent, app)
         listing = agent.call(ops.PS)
@@ -117,7 +118,8 @@ def print_grants(agent: Client, app: str | None, *, as_json: bool) -> None:
     table = TextTable("SCOPE", "KEY", "ROLE", "EXPIRES")
     for row in rows:
         expiry = "expired" if row["expired"] else local_time(row["expires_at"]) if row["expires_at"] else "never"
-        table.add(row["application"] or "(cluster)", row["key"], row["role"], expiry)
+        scope = " ".join([row["application"] or "(cluster)", *row["domains"]])
+        table.add(scope, row["key"], row["role"], expiry)
     show(table if rows else "no grants to show")
 
 
@@ -129,9 +131,15 @@ def _if_available(scope: str, read: Callable[[], list[ListedGrant]]) -> Iterator
         print_stderr(f"warning: cannot list the grants for {scope}: {reason}")
 
 
+def _rows_of_cluster(agent: Client) -> list[ListedGrant]:
+    trust = agent.call(ops.TRUST)
+    patterns = (_rows([each], each["pattern"])[0] for each in trust.get("pattern_grants", ()))
+    return [*_rows(trust["grants"], None), *patterns]
+
+
 def _rows_of(agent: Client, app: str) -> list[ListedGrant]:
     return _rows(brief_status(agent, app)["grants"], app)
 
 
 def _rows(grants: list[GrantRow], application: str | None) -> list[ListedGrant]:
-    return [{"application": application, **grant} for grant in grants]
+    return [{"application": application, "domains": [], **grant} for grant in grants]

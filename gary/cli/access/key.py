@@ -17,7 +17,9 @@ def key(
     context: typer.Context,
     app: Annotated[
         str | None,
-        typer.Argument(metavar="[APP]", help="Print the credential that 'gary grant' needs for this application."),
+        typer.Argument(
+            metavar="[APP]", help="Print the credential that 'gary grant' needs for this application or pattern."
+        ),
     ] = None,
     with_shared: Annotated[
         bool, typer.Option("--with-shared", help="Print the credential that 'gary grant --with-shared' needs.")
@@ -41,6 +43,7 @@ def key(
     if cluster and app:
         raise BadInput("--cluster cannot be combined with an application")
     public = load_key(default_key_file(os.environ)).public.hex()
-    credential = client(context).credential(app or "", with_shared=with_shared) if app or cluster else ""
+    scope = "" if not app or "*" in app else app
+    credential = client(context).credential(scope, with_shared=with_shared) if app or cluster else ""
     result = {"key": public, **({"credential": credential} if credential else {})}
     print_result(result, credential or public, as_json=as_json)

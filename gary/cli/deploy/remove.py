@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from gary.cli.connection.client import Client
-from gary.cli.options import App, AsJson, client
+from gary.cli.options import App, AsJson, Yes, client
 from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message
 from gary.model.errors import CommandError, ErrorCode
@@ -23,7 +23,7 @@ QUIET_S = 1.0
 """No progress is printed for a removal that finishes within this time."""
 
 
-@subcommand("gary remove shop")
+@subcommand("gary remove shop", "gary remove shop-pr-12 --volumes --yes")
 def remove(
     context: typer.Context,
     app: App,
@@ -31,6 +31,10 @@ def remove(
     timeout_s: Annotated[
         float, typer.Option("--timeout", metavar="SECONDS", help="Maximum time to wait for the containers to exit.")
     ] = WAIT_TIMEOUT_S,
+    volumes: Annotated[
+        bool, typer.Option("--volumes", "-v", help="Also delete its data on all hosts. Lists it, and asks first.")
+    ] = False,
+    yes: Yes = False,
     as_json: AsJson = False,
 ) -> None:
     """Stop and remove an application on all nodes.
@@ -40,9 +44,18 @@ def remove(
     Named volumes, bind mounts and replicated data are kept, and a later deploy continues with them. Replicated data
     stays in Gary's own storage, where Docker Compose does not find it until you run 'gary export-data APP'.
 
+    With --volumes, every host deletes the application's volumes, replicated data, snapshots and images, and a host that
+    is down does so when it returns. That also works for an application that was removed earlier. Backups and bind
+    mounts stay, as do volumes that are external, have a name or driver in the Compose file, or have other users.
+
     An instance that 'gary drill --keep' has left is removed with its data.
     """
     agent = client(context)
+    if volumes:
+        from gary.cli.deploy.remove_volumes import remove_with_volumes
+
+        remove_with_volumes(agent, app, 0.0 if detach else timeout_s, yes=yes, as_json=as_json)
+        return
     with progress_message(f"removing {app}"):
         answer = _begin(agent, app)
     if not detach:

@@ -6,15 +6,18 @@ import math
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
-from gary.core.access.trust.ledger_entries import ClusterGrant, OperatorAdmission
-from gary.model.roles import Role, has_expired
-from gary.spec.drills import Drill, digest, drill_name
+from gary.core.access.trust.ledger_entries import ClusterGrant, OperatorAdmission, PatternGrant
+from gary.model.roles import Role, has_expired, matches
+from gary.spec.domains import PROXY_NETWORK
+from gary.spec.drills import SUFFIX, Drill, digest, drill_name
 
 if TYPE_CHECKING:
     from gary.core.access.trust.state import TrustState
     from gary.core.clock import Clock
     from gary.core.deployments.documents.members import Grant
     from gary.core.deployments.documents.state import State
+
+    AnyGrant = Grant | ClusterGrant | PatternGrant
 
 RECHECK_S_MAX = 3600.0
 """The host's clock may be corrected while a timer runs."""
@@ -35,24 +38,33 @@ class KeyAccess:
         self._expired = expired
         self._timer, self._due_at = 0, math.inf
 
-    def grant(self, key: bytes, state: State | None = None) -> Grant | ClusterGrant | None:
+    def grant(self, key: bytes, state: State | None = None, *, with_patterns: bool = True) -> AnyGrant | None:
         """Return the key's best valid grant for the deployment ``state``, or without one for the cluster.
 
         That is the one with the highest role, and then with the latest expiry. A grant for the cluster covers all
         deployments.
         """
-        wall_s, time_for = self._clock.wall_s(), self._standing.expiries.time_for
-        valid = (
-            grant
-            for grant in self.all_grants(key, state)
-            if not has_expired(grant.expires_s, time_for(grant.expires_s, wall_s))
-        )
-        best = max(valid, key=lambda grant: (grant.role, grant.expires_s or math.inf), default=None)
-        if best is not None and best.expires_s:
-            self._watch(min(best.expires_s - time_for(best.expires_s, wall_s), RECHECK_S_MAX))
-        return best
+        grants = (each for each in self.all_grants(key, state) if with_patterns or not isinstance(each, PatternGrant))
+        valid = filter(self._is_valid, grants)
+        return max(valid, key=lambda grant: (grant.role, grant.expires_s or math.inf), default=None)
 
-    def all_grants(self, key: bytes, state: State | None) -> Iterable[Grant | ClusterGrant]:
+    def patterns(self, key: bytes, name: str | None = None) -> list[PatternGrant]:
+        """Return the key's valid grants for patterns: all, or those with which it may create or manage ``name``."""
+        state = None if name is None else self._state_of(name)
+        if state is not None and state.spec is not None and state.creator != key:
+            return []
+        return [each for each in self._patterns(key) if (name is None or _covers(each, name)) and self._is_valid(each)]
+
+    def _patterns(self, key: bytes) -> Iterable[PatternGrant]:
+        return (each for each in self._standing.ledger.operators.get(key, ()) if isinstance(each, PatternGrant))
+
+    def _is_valid(self, grant: AnyGrant) -> bool:
+        now_s = self._standing.expiries.time_for(grant.expires_s, self._clock.wall_s())
+        if grant.expires_s > now_s:
+            self._watch(min(grant.expires_s - now_s, RECHECK_S_MAX))
+        return not has_expired(grant.expires_s, now_s)
+
+    def all_grants(self, key: bytes, state: State | None) -> Iterable[AnyGrant]:
         """Yield the key's grants that are not revoked. They may have expired.
 
         A drill has the admins of its original. It may have data and secrets from a backup, which no other key can read.
@@ -64,6 +76,10 @@ class KeyAccess:
         if state is not None and key in state.operators and key not in self._standing.ledger.banned:
             yield state.operators[key]
         yield from (each for each in self._standing.ledger.operators.get(key, ()) if isinstance(each, ClusterGrant))
+        if state is not None and state.is_network:  # Its previews need that network for their domains.
+            yield from (each for each in self._patterns(key) if each.domains and state.name == PROXY_NETWORK)
+        elif state is not None and state.creator == key:
+            yield from (each for each in self._patterns(key) if _covers(each, state.name))
 
     def _original_of(self, drill: Drill) -> State | None:
         state = self._state_of(drill.original)
@@ -102,3 +118,8 @@ class KeyAccess:
     def _fire(self, now: float) -> None:
         self._due_at = math.inf
         self._expired()
+
+
+def _covers(grant: PatternGrant, name: str) -> bool:
+    """A preview with the name of another application's drill would prevent that drill."""
+    return matches(grant.pattern, name) and not name.endswith(SUFFIX)

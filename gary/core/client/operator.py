@@ -77,6 +77,8 @@ class Operator:
             from gary.core.client.deploy_steps import deploy_unresolved
 
             yield deploy_unresolved(self._router, name, arguments)
+        elif operation is ops.PURGE:
+            yield from self._router.to_backups(name, operation, arguments)
         else:
             yield from self._router.to_deployment(name, operation, arguments)
 

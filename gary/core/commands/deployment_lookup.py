@@ -43,7 +43,17 @@ def to_deploy(here: CommandedNode, name: str) -> Deployment | None:
         raise CommandError(ErrorCode.CONFLICT, message, "try again in a moment", {"removed": True})
     if deployment is None and (elsewhere := _elsewhere(here, name, id)).code is not ErrorCode.NOT_FOUND:
         raise elsewhere
+    if deployment is None:
+        check_not_purging(here, id, name)
     return deployment
+
+
+def check_not_purging(here: CommandedNode, id: DeploymentId, name: str) -> None:
+    if here.is_purging(id):
+        message = f"cannot deploy {name!r}: {here.settings.name} is still deleting the data of an earlier deploy"
+        raise CommandError(
+            ErrorCode.CONFLICT, message, "try again in a moment, or see 'gary events'", {"removed": True}
+        )
 
 
 def still_to_deploy(here: CommandedNode, name: str, granted: Deployment | None) -> Deployment | None:
@@ -115,7 +125,7 @@ def _nowhere(here: CommandedNode, app: str, id: DeploymentId) -> CommandError | 
     others = _others(here, id)
     if any(node in here.cluster.alive for node in others):
         return None
-    lost = here.losses.lost().get(id, [])
+    lost = [node for node in here.losses.lost().get(id, []) if not here.awaits_purge(id, node)]
     if not lost and (not others or here.tombstones.instances(id)):
         is_alone = here.cluster.is_isolated and bool(here.cluster.away())
         return no_such_deployment(app, is_alone=is_alone, was_removed=id in here.tombstones and not is_alone)
@@ -140,7 +150,7 @@ def locate_others(here: CommandedNode) -> list[Location]:
 
 
 def _others(here: CommandedNode, id: DeploymentId) -> list[NodeId]:
-    return [node for node in here.cluster.responsible(id) if node != here.node]
+    return [node for node in here.cluster.responsible(id) if node != here.node and not here.awaits_purge(id, node)]
 
 
 def command_recipients(here: CommandedNode, nodes: Iterable[NodeId]) -> list[Holder]:

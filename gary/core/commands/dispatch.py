@@ -28,7 +28,7 @@ _ALWAYS_LOADED = (ops.VERSION, ops.CONTENT_HOLDINGS)
 _NEED_NEWEST_DOCUMENT = (ops.SCALE, ops.RESTART, ops.STOP, ops.START, ops.ROLLBACK, ops.RUN, ops.RESOLVE_RUN)
 NEED_ALL_MEMBERS = (
     *_NEED_NEWEST_DOCUMENT,
-    *(ops.RESOLVE, ops.DEPLOY, ops.REMOVE, ops.REBALANCE, ops.MOVE, ops.RELEASE, ops.PROMOTE),
+    *(ops.RESOLVE, ops.DEPLOY, ops.REMOVE, ops.PURGE, ops.REBALANCE, ops.MOVE, ops.RELEASE, ops.PROMOTE),
     *(ops.BACKUP, ops.RESTORE, ops.RESTORE_SNAPSHOT, ops.DRILL, ops.DRILL_SNAPSHOT),
 )
 """These start, stop or move containers, so they are refused while a member's Gary is too old to learn of that."""

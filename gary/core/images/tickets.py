@@ -58,7 +58,8 @@ class Tickets:
             return False
         state = here.deployments[id].state if id in here.deployments else None
         if owner.operator:  # A key for the cluster can upload the images of an application that does not exist yet.
-            return here.key_access.has_role(owner.operator, role, state)
+            may_create = state is None and role is Role.DEPLOY and here.key_access.patterns(owner.operator)
+            return bool(may_create) or here.key_access.has_role(owner.operator, role, state)
         return state is not None and owner.node in state.holders
 
     def _revoke(self, id: DeploymentId, owner: TicketOwner) -> None:

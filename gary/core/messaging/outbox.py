@@ -18,7 +18,7 @@ from gossip import Effect, Lane, Swim
 class Outbox:
     """The sender of messages to other nodes. ``perform`` handles the effects that the gossip layer returns.
 
-    ``is_refused(node)``: its Gary is too old; see ``old_peers``.
+    ``is_refused(node)``: its Gary is too old; see ``old_peers``. ``is_withheld(node, message)``: it must not get that.
     """
 
     def __init__(
@@ -27,7 +27,9 @@ class Outbox:
         clock: Clock,
         perform: Callable[[Sequence[Effect]], None],
         is_refused: Callable[[NodeId], bool],
+        is_withheld: Callable[[NodeId, Message], bool],
     ) -> None:
+        self._is_withheld = is_withheld
         self._is_refused = is_refused
         self._swim = swim
         self._clock = clock
@@ -39,7 +41,7 @@ class Outbox:
         """Send ``message`` to ``node``. It may be lost, so a caller that needs a response must retry."""
         if node == self._swim.node and isinstance(message, Request | Response | More | Cancel):
             self.looped.append(encode(message))
-        else:
+        elif not self._is_withheld(node, message):
             for part in exchanged_parts(message) if self._is_refused(node) else (message,):
                 self._perform(self._swim.send(node, encode(part), lane))
 

@@ -67,7 +67,9 @@ class Cluster:
         advertising: Advertising,
         tell: Callable[[str, str], None],
         stored_name: Callable[[NodeId], str],
+        awaits_purge: Callable[[DeploymentId, NodeId], bool] = lambda deployment, node: False,
     ) -> None:
+        self._awaits_purge = awaits_purge
         self.alive: Layered[NodeId, int] = Layered()
         self.alive[node] = boot_epoch
         self.revision = 0
@@ -395,7 +397,8 @@ class Cluster:
     def owners(self, deployment: DeploymentId) -> list[NodeId]:
         """Return the nodes, alive or not, that advertise leftover volumes of ``deployment`` without being members."""
         left = self.left - self.expelled
-        return [node for node in sorted(self._owners.get(deployment, ())) if node not in left]
+        owners = sorted(self._owners.get(deployment, ()))
+        return [node for node in owners if node not in left and not self._awaits_purge(deployment, node)]
 
     def away(self) -> list[NodeId]:
         """Return the nodes that are down but may return, as far as gossip remembers them."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING
@@ -105,6 +105,13 @@ class ReplicationManager:
         self._saved.setdefault(store.deployment, {})[store.group] = saved
         self._note_names(store.deployment)
         self._node.persist([stored_records.put_group(store.deployment, store.group, encode_saved(saved))], written)
+
+    def forget_removed(self, deployment: DeploymentId, spared: Collection[str]) -> None:
+        """Delete the state of the ``removed_groups`` whose data all hosts delete. A later deploy begins new ones."""
+        if ids := sorted(self.removed_groups(deployment).keys() - set(spared)):
+            self._saved[deployment] = {id: each for id, each in self._saved[deployment].items() if id in spared}
+            self._note_names(deployment)
+            self._node.persist([stored_records.drop_group(deployment, id) for id in ids])
 
     @contextmanager
     def changing(self, deployment: DeploymentId) -> Iterator[None]:

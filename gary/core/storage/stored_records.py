@@ -31,6 +31,9 @@ The records, by table and name:
                                     [[key, instance, identity, disk_hash, has_data, slot, target, volume], ...]: where
                                     this host has seen the deployment's data (``known_directories``)
                  used/<deployment>  {hash: at_s}: when Gary last used each volume and path here (``data_uses``)
+                 instances/<deployment>
+                                    [digests, tombstones, creators]: whose data this host may have (``tombstones``)
+                 purge/<deployment> [instances, spared, hosts]: what the hosts have yet to delete (``tombstones``)
                  group/<deployment>/<group>
                                     this node's state in a replicated group (``failover.records.SavedGroup``)
                  failure/<deployment>/<slot>
@@ -267,6 +270,18 @@ def put_tombstone(deployment: DeploymentId, instances: Iterable[str]) -> PutReco
     return _put(Table.TOMBSTONE, deployment, list(instances))
 
 
+def read_sets(prefix: str, records: Records) -> Iterator[tuple[DeploymentId, list[frozenset[str]]]]:
+    """Yield each deployment that has a record of three sets of strings under ``prefix``."""
+    for deployment, raw in _under(prefix, records):
+        match unpack_or_none(raw):
+            case [list(first), list(second), list(third), *_]:
+                yield deployment, [frozenset(map(str, each)) for each in (first, second, third)]
+
+
+def put_sets(name: str, sets: Sequence[Iterable[str]]) -> Write:
+    return _put(Table.DEPLOYMENT, name, list(map(sorted, sets))) if sets else DeleteRecord(Table.DEPLOYMENT, name)
+
+
 def read_waiting(raw: bytes) -> tuple[str, bytes] | None:
     """Decode the generation and spec of a pending deploy, or return None if there is none."""
     match unpack_or_none(raw):
@@ -329,6 +344,10 @@ def read_groups(records: Records) -> Iterator[tuple[DeploymentId, str, bytes]]:
 
 def put_group(deployment: DeploymentId, group: str, fields: object) -> Write:
     return _put(Table.DEPLOYMENT, f"{_GROUP}{deployment}/{group}", fields)
+
+
+def drop_group(deployment: DeploymentId, group: str) -> Write:
+    return DeleteRecord(Table.DEPLOYMENT, f"{_GROUP}{deployment}/{group}")
 
 
 FailureFields = tuple[str, str, str, float, str, str, tuple[tuple[str, str], ...], tuple[int, ...]]

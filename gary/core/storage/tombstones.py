@@ -1,18 +1,48 @@
-"""Tombstones: the record that a deployment was removed. Only the ids of its removed instances are kept."""
+"""Tombstones: the record that a deployment was removed. Only the ids of its removed instances are kept.
+
+Two more records serve ``gary remove --volumes``; see ``gary.core.commands.volumes.purger``.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from typing import NamedTuple
 
-from gary.core.storage.stored_records import put_tombstone, read_tombstone
-from gary.model.identity import DeploymentId
-from gary.storage.base import PutRecord
+from gary.core.storage.stored_records import put_sets, put_tombstone, read_sets, read_tombstone
+from gary.model.identity import DeploymentId, NodeId
+from gary.storage.base import PutRecord, Write
+
+_PURGE, _USES = "purge/", "instances/"
+
+
+class Purge(NamedTuple):
+    """The order to delete the data of the ``instances`` with these digests, which ``hosts`` have yet to carry out.
+
+    ``spared``: the hashes of the names that stay.
+    """
+
+    instances: frozenset[str] = frozenset()
+    spared: frozenset[str] = frozenset()
+    hosts: frozenset[NodeId] = frozenset()
+
+
+class _Uses(NamedTuple):
+    instances: frozenset[str] = frozenset()
+    tombstones: frozenset[str] = frozenset()
+    creators: frozenset[str] = frozenset()
 
 
 class Tombstones:
-    """The removed deployments that this node knows of. ``records``: the tombstones on disk when the agent started."""
+    """The removed deployments that this node knows of.
 
-    def __init__(self, records: Mapping[str, bytes]) -> None:
+    ``records``, ``of_deployments``: the tables ``tombstone`` and ``deployment`` when the agent started.
+    """
+
+    def __init__(self, records: Mapping[str, bytes], of_deployments: Mapping[str, bytes] | None = None) -> None:
+        self.purges = {id: Purge(*sets) for id, sets in read_sets(_PURGE, of_deployments or {})}
+        self.expected: dict[DeploymentId, float] = {}
+        """Until when this node expects a purge of each of these deployments."""
+        self._uses = {id: _Uses(*sets) for id, sets in read_sets(_USES, of_deployments or {})}
         self._instances = {id: read_tombstone(raw) for id, raw in records.items()}
 
     def __contains__(self, deployment: object) -> bool:
@@ -30,3 +60,31 @@ class Tombstones:
         known = sorted({*self.instances(deployment), *instances})
         self._instances[deployment] = tuple(known)
         return put_tombstone(deployment, known)
+
+    def note_uses(self, deployment: DeploymentId, digests: Iterable[str], creators: Iterable[str]) -> Write:
+        """Record the instances whose data this host may have. They include all that its tombstones stand for."""
+        uses = _Uses(frozenset(digests), frozenset(self.instances(deployment)), frozenset(creators))
+        self._uses[deployment] = uses
+        return put_sets(_USES + deployment, uses)
+
+    def uses(self, deployment: DeploymentId) -> tuple[frozenset[str], set[str], frozenset[str]]:
+        """Return the noted digests, the instances that Gary 0.17 has removed since, and the noted creators."""
+        uses = self._uses.get(deployment, _Uses())
+        return uses.instances, set(self.instances(deployment)) - uses.tombstones, uses.creators
+
+    def add_purge(self, deployment: DeploymentId, purge: Purge) -> Write:
+        known = self.purges.get(deployment, Purge())
+        return self._put_purge(deployment, Purge(*(old | new for old, new in zip(known, purge, strict=True))))
+
+    def end_purge(self, deployment: DeploymentId, host: NodeId) -> Write:
+        purge = self.purges[deployment]
+        return self._put_purge(deployment, purge._replace(hosts=purge.hosts - {host}))
+
+    def _put_purge(self, deployment: DeploymentId, purge: Purge) -> Write:
+        self.purges[deployment] = purge
+        if not purge.hosts:
+            del self.purges[deployment]
+        return put_sets(_PURGE + deployment, purge if purge.hosts else ())
+
+    def awaits(self, deployment: DeploymentId, host: NodeId) -> bool:
+        return deployment in self.purges and host in self.purges[deployment].hosts

@@ -22,7 +22,7 @@ from gary.core.storage.stored_records import unpack_or_none
 from gary.core.volumes.path_search import salted_hash
 from gary.model.frozen_text import ORIGINAL_AT
 from gary.model.identity import DeploymentId, NodeId, Slot
-from gary.storage.base import PutRecord, Table, Write
+from gary.storage.base import DeleteRecord, PutRecord, Table, Write
 
 _PREFIX: Final = "used/"
 
@@ -51,6 +51,9 @@ class DataUses:
             return []
         self._ends[id] = self._ends.get(id, {}) | ends
         return [PutRecord(Table.DEPLOYMENT, _PREFIX + id, msgpack.packb(self._ends[id]))]
+
+    def forget(self, id: DeploymentId) -> list[Write]:
+        return [DeleteRecord(Table.DEPLOYMENT, _PREFIX + id)] if self._ends.pop(id, None) else []
 
     def note_stopped(self, id: DeploymentId, state: State, node: NodeId, slot: Slot, wall_s: float) -> list[Write]:
         """Record that ``node`` has stopped a container of ``slot``. Return the disk writes."""

@@ -10,7 +10,7 @@ not, because the owners have not learned of the removal yet or are down. A later
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import astuple, replace
 
 from gary.core.deployments.volumes.volume_locations import HomeRecord
@@ -65,6 +65,13 @@ class RetainedData:
         with_data = (home for home in left if home.node or home.sources or home.is_adopted)
         kept = [replace(home, sources=tuple(sorted(home.sources))) for home in with_data]
         return self.remember(deployment, kept) or self.forget(deployment)
+
+    def keep_only(self, deployment: DeploymentId, stays: Callable[[str], bool]) -> list[Write]:
+        """Record that all hosts delete the deployment's data, except the sources that stay. Return the disk writes."""
+        homes = self.of(deployment)
+        left = (replace(home, sources=tuple(filter(stays, home.sources)), is_adopted=False) for home in homes)
+        kept = tuple(home for home in left if home.sources)
+        return [] if kept == homes else self.remember(deployment, kept) or self.forget(deployment)
 
     def record_peer_data(
         self, node: NodeId, deployments: Collection[DeploymentId], *, is_forgotten: bool

@@ -13,6 +13,11 @@ class GrantRow(TypedDict):
     granted_on: str
 
 
+class PatternGrantRow(GrantRow):
+    pattern: str
+    domains: list[str]
+
+
 class OwnCertificate(TypedDict):
     root: str
     present: bool
@@ -35,6 +40,7 @@ class TrustReply(TypedDict):
     expelled: list[Expulsion]
     operators: list[str]
     grants: list[GrantRow]
+    pattern_grants: NotRequired[list[PatternGrantRow]]
 
 
 class InviteReply(TypedDict):
@@ -116,5 +122,8 @@ class GrantReply(TypedDict):
 
 
 class CheckGrantReply(TypedDict):
+    """``users``: for each domain in question, the ``application_id`` of the endpoints that have it."""
+
     may_use: bool
     has_lost: bool
+    users: NotRequired[dict[str, list[str]]]

@@ -166,3 +166,34 @@ class SearchUsersReply(TypedDict):
     """Each of ``uses`` has the fields of ``gary.core.volumes.data_users.DataUse``."""
 
     uses: list[Fields]
+
+
+class OwnDataReply(TypedDict):
+    """``instances``: the digests of the earlier ones to which the host's data may belong."""
+
+    names: list[str]
+    kept: dict[str, str]
+    replicated: list[str]
+    exported: list[str]
+    instances: list[str]
+    creator: str
+    is_deployed: bool
+    is_busy: bool
+
+
+class PurgedHost(TypedDict):
+    """``names`` are deleted. ``kept`` has the reason for each that stays. ``error``: why the host lists nothing."""
+
+    node_name: str
+    names: list[str]
+    kept: dict[str, str]
+    error: str
+
+
+class PurgeReply(TypedDict):
+    """``pending``: the hosts that delete their data later."""
+
+    removed: str
+    instances: list[str]
+    hosts: list[PurgedHost]
+    pending: list[str]

@@ -170,3 +170,19 @@ def test_a_revocation_ends_the_jobs_session_and_its_access(scene, job):
         assert session.wait(PATIENCE_S) != 0
     refused = job.gary("logs", "shop")
     assert (refused.exit_code, " --role view' on" in refused.talk) == (5, True)
+
+
+def test_a_job_creates_and_removes_a_preview_as_the_guide_says(scene, job):
+    guide = (Path(__file__).parents[3] / "docs/operating/previews.md").read_text()
+    granting, deploying, removing = re.findall(r"```sh\n(.*?)```", guide, re.DOTALL)
+    (directory := scene.home / "preview").mkdir()
+    (directory / "compose.yaml").write_text(re.findall(r"```yaml\n(.*?)```", guide, re.DOTALL)[0])
+    (directory / "Dockerfile").write_text(f'FROM {IMAGE}\nSTOPSIGNAL SIGKILL\nCMD ["sleep", "100000"]\n')
+    done = shell(scene, f"gary network create proxy; {granting}", directory, GARY_HOST=ADMIN)
+    assert "now has access to its own applications shop-pr-*" in done.stdout, done
+    variables = {"GARY_HOST": JOB, "GARY_OPERATOR_KEY": str(directory / "previews.key"), "PR": "12"}
+    done = shell(scene, f"{deploying}\n{removing}", directory, **variables)
+    assert re.search(r"to delete on h\d: shop-pr-12_uploads", done.stderr), done
+    assert "removed shop-pr-12 and its data" in done.stdout, done
+    assert not any("shop-pr" in host.docker("volume", "ls") for host in (scene.first, scene.second))
+    assert scene.gary("remove", "shop", "--volumes", "--yes", **variables).exit_code == 5

@@ -35,6 +35,7 @@ def test_a_handler_is_a_coroutine_that_takes_what_each_of_its_callers_gives(oper
         gets_deployment = (
             has_app if caller in Caller.SOCKET | Caller.KEY_SOCKET else caller in DEPLOYMENT_KEYS | Caller.MEMBER
         )
+        gets_deployment |= caller is Caller.CREATOR and has_app
         assert inspect.iscoroutinefunction(handler)
         inspect.signature(handler).bind("here", "command", *["deployment"] * gets_deployment)
 

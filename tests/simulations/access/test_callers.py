@@ -21,20 +21,21 @@ _DEPLOY = f"""
 """
 _ADMIN = (
     f"{_DEPLOY} accept drill drill_snapshot grant grant_role promote read_backup release remove remove_snapshot "
-    "restore restore_snapshot backup_files"
+    "restore restore_snapshot backup_files purge"
 )
 _SIGNED = "filtered_logs hello previous_logs staying summary"
 _CLUSTER = "admit drain expel plan_expulsion rotate undrain"
 _NOTIFY = "add_receiver receivers remove_receiver test_receivers"
 _CLUSTER_ADMIN = (
     f"{_CLUSTER} {_NOTIFY} backups deploy events export_data grant_cluster read_backup resolve restore trust revoke_key"
+    " grant_pattern purge"
 )
 _NO_KEY = "holders host_stats nodes ps relay version"
 _NODES = """
     check_addresses check_replication clock data_capacity dial_back drain_node identify_image local_events
     local_host_stats layer_files lock_repository_creation order search_paths search_project share_notices version
     check_grant check_needs earlier_images end_left_groups export_left_data report_left_data search_data share_losses
-    search_network search_users
+    search_network search_users list_own_data purge_host
 """
 PERMITTED = {
     "socket": f"""
@@ -69,10 +70,14 @@ AFTER_0_17 = {
     "check_needs",
     "drill_snapshot",
     "earlier_images",
+    "grant_pattern",
     "inspect_upload",
     "layer_files",
     "left_edits",
+    "list_own_data",
     "list_upload",
+    "purge",
+    "purge_host",
     "search_network",
     "search_users",
     "snapshot_files",
@@ -110,7 +115,7 @@ class Scene:
         try:
             match caller:
                 case "socket":
-                    list(asked(self.cluster, self.target, name, {"app": "shop", "timeout_s": 1}))
+                    list(asked(self.cluster, self.target, name, {"app": "shop", "timeout_s": 1, "expected": []}))
                 case "key socket":
                     list(asked(self.cluster, self.target, name, {"app": "shop", "timeout_s": 1}, key_socket=True))
                 case _ if caller.split()[0] in ROLES:
@@ -151,7 +156,7 @@ class Scene:
             boot_epoch=known.alive[node],
             at_s=self.target.wall_offset_s + self.cluster.clock.now,
             operation=name,
-            arguments={"timeout_s": 1},
+            arguments={"timeout_s": 1, "expected": []},
             entropy=self.cluster.rng.randbytes,
         )
         relayed = {"node": node, "envelope": b64encode(command.envelope).decode(), "timeout_s": 25.0}

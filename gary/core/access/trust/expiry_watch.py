@@ -10,7 +10,7 @@ from collections.abc import Iterable
 
 from gary.core.access.trust.ca_rotation import OVERLAP_S_MIN, URGENT_OVERLAP_S
 from gary.core.access.trust.callbacks import OnDone
-from gary.core.access.trust.ledger_entries import ClusterGrant, Rotation
+from gary.core.access.trust.ledger_entries import OperatorAdmission, Rotation
 from gary.core.access.trust.node_interface import TrustNode
 
 JUMP_S = 1.0
@@ -50,9 +50,10 @@ class ExpiryWatch:
     def review(self, of_deployments: Iterable[int]) -> None:
         """Called regularly, with the expiries of the grants in this node's documents."""
         here, clock, ledger = self._node, self._node.clock, self._node.standing.ledger
+        grants = (each for own in ledger.operators.values() for each in own)
         known = {
             *of_deployments,
-            *(each.expires_s for own in ledger.operators.values() for each in own if isinstance(each, ClusterGrant)),
+            *(each.expires_s for each in grants if not isinstance(each, OperatorAdmission)),
             *(invitation.expires_s for invitation in here.invitations),
             *(rotation.until_s for rotation in ledger.rotations),
         }

@@ -26,9 +26,8 @@ from dataclasses import dataclass
 from gary.core.access.trust.expiries import Expiries
 from gary.core.access.trust.ledger_entries import (
     BadStatement,
-    ClusterGrant,
     Expulsion,
-    OperatorAdmission,
+    KeyGrant,
     Receiver,
     Retirement,
     Revocable,
@@ -82,7 +81,7 @@ class Ledger:
         self._held_back: dict[bytes, Signed] = {}
         self._digest: int | None = None
         self._expulsions: dict[NodeId, list[Expulsion]] | None = None
-        self._operators: dict[bytes, list[OperatorAdmission | ClusterGrant]] | None = None
+        self._operators: dict[bytes, list[KeyGrant]] | None = None
         self.banned: frozenset[bytes] = frozenset()
         """The keys that are revoked everywhere."""
         self.merge([read(raw, cluster) for raw in known], issuer)
@@ -296,14 +295,14 @@ class Ledger:
         return self._expulsions
 
     @property
-    def operators(self) -> Mapping[bytes, Sequence[OperatorAdmission | ClusterGrant]]:
+    def operators(self) -> Mapping[bytes, Sequence[KeyGrant]]:
         """The admissions and grants of each key that are not revoked. They may have expired."""
         if self._operators is None:
             statements = [signed.statement for _, signed in sorted(self._by_id.items())]
             revoked = _revoked(self.stored.values())
             self._operators = {}
             for each in dict.fromkeys(statements):
-                if isinstance(each, OperatorAdmission | ClusterGrant) and grant_id(each) not in revoked:
+                if isinstance(each, KeyGrant) and grant_id(each) not in revoked:
                     self._operators.setdefault(each.operator, []).append(each)
             self._operators = {key: grants for key, grants in self._operators.items() if key not in self.banned}
         return self._operators

@@ -12,7 +12,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Any, TypeGuard
+from typing import Any, ClassVar, TypeGuard
 
 import msgpack
 
@@ -106,6 +106,25 @@ class ClusterGrant:
 
 
 @dataclass(frozen=True, slots=True)
+class PatternGrant:
+    """A statement that lets ``operator`` create applications whose names fit ``pattern``, and manage only those.
+
+    ``domains`` has the patterns of their domains. For the other fields, see ``ClusterGrant``. It is a kind of its own,
+    so that it has no effect on Gary 0.17.
+    """
+
+    operator: bytes
+    watchword: bytes
+    pattern: str
+    domains: tuple[str, ...]
+    expires_s: int
+    by: NodeId
+    at_s: int
+    nonce: bytes
+    role: ClassVar[Role] = Role.DEPLOY
+
+
+@dataclass(frozen=True, slots=True)
 class Receiver:
     """A statement that nodes send their notifications, or else a heartbeat, to ``url``, which is a secret."""
 
@@ -146,7 +165,8 @@ class Retirement:
     key_holders: tuple[NodeId, ...]
 
 
-Revocable = OperatorAdmission | ClusterGrant | Receiver
+KeyGrant = OperatorAdmission | ClusterGrant | PatternGrant
+Revocable = KeyGrant | Receiver
 Statement = Rotation | Expulsion | Revocable | Revocation | Retirement
 
 
@@ -235,6 +255,8 @@ def _fields(statement: Statement) -> list[Any]:
             return ["admission", operator, by, at_s]
         case ClusterGrant(operator, watchword, role, expires_s, by, at_s, nonce):
             return ["grant", operator, watchword, role.value, expires_s, by, at_s, nonce]
+        case PatternGrant(operator, watchword, pattern, domains, expires_s, by, at_s, nonce):
+            return ["pattern", operator, watchword, pattern, domains, expires_s, by, at_s, nonce]
         case Receiver(name, url, is_heartbeat, by, at_s, nonce):
             return ["receiver", name, url, is_heartbeat, by, at_s, nonce]
         case Revocation(operator, grants, by, at_s):
@@ -264,6 +286,10 @@ def _known(fields: Any) -> Statement | None:
         case ["grant", operator, bytes(watchword), role, expires_s, by, at_s, bytes(nonce)]:
             key = _sized(operator, PUBLIC_SIZE_BYTES)
             return ClusterGrant(key, watchword, Role(role), _time(expires_s), _node(by), _time(at_s), nonce)
+        case ["pattern", operator, bytes(watchword), pattern, [*domains], expires_s, by, at_s, bytes(nonce)]:
+            key, names = _sized(operator, PUBLIC_SIZE_BYTES), tuple(_text(domain, 253) for domain in domains)
+            terms = _text(pattern, 63), names, _time(expires_s)
+            return PatternGrant(key, watchword, *terms, _node(by), _time(at_s), nonce)
         case ["receiver", name, url, bool(is_heartbeat), by, at_s, bytes(nonce)]:
             return Receiver(_text(name, 64), _text(url, URL_LENGTH_MAX), is_heartbeat, _node(by), _time(at_s), nonce)
         case ["revocation", bytes(operator), [*grants], by, at_s]:

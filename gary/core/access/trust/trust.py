@@ -28,6 +28,7 @@ from gary.core.access.trust.ledger_entries import (
     ClusterGrant,
     Expulsion,
     OperatorAdmission,
+    PatternGrant,
     Receiver,
     Revocation,
     Rotation,
@@ -244,6 +245,8 @@ class Trust:
                 )
             case ClusterGrant(operator, role=role):
                 self._node.events.tell("trust", f"the key {operator.hex()} now has the role {role} for the cluster")
+            case PatternGrant(operator, pattern=pattern):
+                self._node.events.tell("trust", f"the key {operator.hex()} may now create the applications {pattern}")
             case Receiver(name):
                 self._node.events.tell("notify", f"the receiver {name} was added")
             case Revocation(b""):

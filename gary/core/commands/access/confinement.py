@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
 from gary.core.access.trust.ledger_entries import ClusterGrant
+from gary.core.commands.access import previews
 from gary.core.commands.access.field_roles import admin_values
 from gary.core.commands.command import Command, deployment_name
 from gary.core.commands.deployment_lookup import held
@@ -83,7 +84,13 @@ def confined(here: CommandedNode, command: Command, state: State, spec: Spec) ->
         is_planned = command.has_flag("dry_run") or command.operation is ops.RESOLVE_RUN  # It has no images yet.
         _refuse(_present_access(state))
         _refuse(_changed_backups(state, spec))
-        _refuse(_added_access(here, state, spec, has_images=not is_planned))
+        if creator := previews.owner_of(here, command, state, spec.name):
+            _refuse(() if spec.services else ["it creates a shared network or a secret"])
+            _refuse(previews.added_reach(state.spec or Spec(spec.name, ()), spec))
+            spec = previews.without_raw_sockets(spec)
+        if command.operator not in (b"", creator) and not here.key_access.may_deploy(command.operator, state):
+            _refuse([f"somebody else has just created {spec.name}"])
+        _refuse(_added_access(here, state, spec, has_images=not is_planned, creator=creator))
         _refuse(() if is_planned else _unpinned(state, spec.services))
     elif command.operation is ops.RESTORE and _has_had_deployer(here, state) and not any(_present_access(state)):
         data = replace(spec, backup=None, restore=None)
@@ -165,7 +172,9 @@ def _added_host_access(spec: Spec) -> Iterator[str]:
             yield f"the service {service.name} would have host access ({access})"
 
 
-def _added_access(here: CommandedNode, state: State, spec: Spec, *, has_images: bool) -> Iterator[str]:
+def _added_access(
+    here: CommandedNode, state: State, spec: Spec, *, has_images: bool, creator: bytes = b""
+) -> Iterator[str]:
     old = state.spec or Spec(spec.name, ())
     if old.value is not None:
         yield "it changes a secret, which other applications may use"
@@ -179,7 +188,8 @@ def _added_access(here: CommandedNode, state: State, spec: Spec, *, has_images: 
     yield from _added_logging(old, spec)
     yield from _exposed_credentials(old, spec, has_images=has_images)
     yield from _ports_of_agents(here, old, spec)
-    yield from (f"it adds the domain {name}" for name in sorted(_domains(spec) - _domains(old)))
+    foreign = previews.foreign_domains(here, creator, spec.name, added_domains(old, spec))
+    yield from (f"it adds the domain {name}" for name in foreign)
 
 
 def _host_access(application: str, service: Service) -> str:
@@ -271,6 +281,10 @@ def _ports_of_agents(here: CommandedNode, old: Spec, spec: Spec) -> Iterator[str
     for service in spec.services:
         for port, protocol in sorted(published_ports(service, reserved) - kept):
             yield f"the service {service.name} would publish port {port}/{protocol}, which Gary uses"
+
+
+def added_domains(old: Spec | None, new: Spec) -> list[str]:
+    return sorted(_domains(new) - (set() if old is None else _domains(old)))
 
 
 def _domains(spec: Spec) -> set[str]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from gary.core.access.trust.ledger_entries import ClusterGrant, OperatorAdmission
+from gary.core.access.trust.ledger_entries import KeyGrant, OperatorAdmission
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.deployments.documents.members import Grant
 from gary.model.roles import has_expired
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from gary.protocol.replies.access import GrantRow
 
 
-def grant_row(here: CommandedNode, key: bytes, grant: Grant | ClusterGrant | OperatorAdmission) -> GrantRow:
+def grant_row(here: CommandedNode, key: bytes, grant: Grant | KeyGrant) -> GrantRow:
     """A grant for the cluster without a role is shown with the role ``nodes``."""
     role, expires_s = ("nodes", 0) if isinstance(grant, OperatorAdmission) else (str(grant.role), grant.expires_s)
     return {

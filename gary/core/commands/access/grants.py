@@ -6,10 +6,21 @@ Also handles the handshake in which a node proves to an operator that it stores 
 from __future__ import annotations
 
 import math
-from typing import TYPE_CHECKING
+import re
+from collections.abc import Callable
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any
 
 from gary.core.access.trust.credentials import BadCredential, Credential, read_credential, read_key
-from gary.core.access.trust.ledger_entries import ClusterGrant, OperatorAdmission, Revocation, ban_id, grant_id
+from gary.core.access.trust.ledger_entries import (
+    ClusterGrant,
+    KeyGrant,
+    OperatorAdmission,
+    PatternGrant,
+    Revocation,
+    ban_id,
+    grant_id,
+)
 from gary.core.access.trust.ledger_sync import require_room
 from gary.core.commands.access.trust import require_ca_key
 from gary.core.commands.command import Command
@@ -31,7 +42,10 @@ GRANTS_MAX = 256
 SPREAD_S = 60.0
 """How long a revocation is sent again to members that have not confirmed it. The periodic sync continues after that."""
 LIFETIME_S_MAX = 100 * 366 * 86_400
+DOMAINS_MAX = 32
 _NONCE_SIZE_BYTES = 8
+_PATTERN = re.compile(r"[a-z0-9][a-z0-9_-]*\*[a-z0-9_-]*")
+_DOMAIN_PATTERN = re.compile(r"([a-z0-9-]*\*[a-z0-9-]*\.)?([a-z0-9-]+\.)+[a-z0-9-]+")
 
 
 async def grant(here: CommandedNode, command: Command, deployment: Deployment) -> GrantReply:
@@ -85,24 +99,55 @@ async def admit(here: CommandedNode, command: Command) -> AdmitReply:
 
 async def grant_cluster(here: CommandedNode, command: Command) -> GrantReply:
     """Replace all of a key's grants for the cluster by one with a role, or with ``revoke`` by none."""
+    return await _replace_grants(here, command, "", ClusterGrant)
+
+
+async def grant_pattern(here: CommandedNode, command: Command) -> GrantReply:
+    """Replace a key's grant for a pattern of application names, or with ``revoke`` end it."""
+    pattern, domains = command["pattern"], tuple(dict.fromkeys(map(_domain_pattern, command["domains"] or ())))
+    if not _PATTERN.fullmatch(pattern):
+        message = f"invalid pattern {pattern!r}: expected the beginning of a name and one *, such as shop-pr-*"
+        raise CommandError(ErrorCode.BAD_REQUEST, message)
+    if len(domains) > DOMAINS_MAX:
+        raise CommandError(ErrorCode.BAD_REQUEST, f"invalid grant: it has more than {DOMAINS_MAX} domains")
+
+    def statement(key: bytes, watchword: bytes, role: Role, *more: Any) -> PatternGrant:
+        return PatternGrant(key, watchword, pattern, domains, *more)
+
+    command = replace(command, arguments={**command.arguments, "role": str(PatternGrant.role)})
+    return await _replace_grants(here, command, pattern, statement)
+
+
+def _domain_pattern(written: str) -> str:
+    if len(written) > 253 or not _DOMAIN_PATTERN.fullmatch(written.lower()):
+        expected = "a name with at most one * in its first part, such as *.preview.example.com"
+        raise CommandError(ErrorCode.BAD_REQUEST, f"invalid domain {written[:64]!r}: expected {expected}")
+    return written.lower()
+
+
+async def _replace_grants(
+    here: CommandedNode, command: Command, pattern: str, statement: Callable[..., KeyGrant]
+) -> GrantReply:
+    """``pattern`` is empty for the cluster. ``statement`` takes the fields of a ``ClusterGrant``."""
     require_ca_key(here)
     key, at_s = _key(command["operator"]), int(here.clock.wall_s())
-    earlier = here.standing.ledger.operators.get(key, ())
+    own = here.standing.ledger.operators.get(key, ())
+    earlier = [each for each in own if (each.pattern if isinstance(each, PatternGrant) else "") == pattern]
     answer: GrantReply = {"operator": key.hex(), "granted": not command["revoke"]}
-    statements: list[Revocation | ClusterGrant] = []
+    statements: list[Revocation | KeyGrant] = []
     if earlier:
         statements.append(Revocation(key, tuple(map(grant_id, earlier)), here.node, at_s))
     if not command["revoke"]:
         watchword, (role, expires_s) = parse_credential(command).watchword, _terms(here, command, None)
         _check_not_banned(here, key)
         nonce = here.random_bytes(_NONCE_SIZE_BYTES)
-        statements.append(ClusterGrant(key, watchword, role, expires_s, here.node, at_s, nonce))
+        statements.append(statement(key, watchword, role, expires_s, here.node, at_s, nonce))
         answer |= {"role": str(role), "expires_at": expires_s or None}
     elif not earlier:
-        message = f"cannot revoke the key {key.hex()}: it is not authorized for the cluster"
+        message = f"cannot revoke the key {key.hex()}: it is not authorized for {pattern or 'the cluster'}"
         raise CommandError(ErrorCode.NOT_FOUND, message, "'gary grant --list' lists the authorized keys")
     require_room(here.standing.ledger, statements[-1], len(statements))
-    signed = [here.standing.sign(statement) for statement in statements]
+    signed = [here.standing.sign(each) for each in statements]
     command.responder.has_acted = True
     await wait_for(here.trust.ledger_sync.publish, signed)
     return answer

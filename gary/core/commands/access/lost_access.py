@@ -65,13 +65,15 @@ class NodeAccess:
 class OperatorAccess:
     """The access of an operator's ``key`` through the node ``relay``: to ``deployment``, or else to the cluster.
 
-    It ends when the key no longer has ``role``. None is a grant for the cluster without a role.
+    It ends when the key no longer has ``role``. None is a grant for the cluster without a role. ``preview``: the
+    name of the application, if only a grant for a pattern allows the command.
     """
 
     relay: NodeId
     key: bytes
     deployment: Deployment | None
     role: Role | None
+    preview: str = ""
 
     def denial(self, here: CommandedNode) -> CommandError | None:
         if (expulsion := NodeAccess(self.relay).denial(here)) is not None:
@@ -84,6 +86,8 @@ class OperatorAccess:
                 return CommandError(ErrorCode.NOT_FOUND, f"deployment {current.name!r} was removed")
             state, scope = current.state, f"deployment {current.name!r}"
         keys = here.key_access
+        if self.preview and keys.patterns(self.key, self.preview):
+            return None
         if keys.manages_nodes(self.key) if self.role is None else keys.has_role(self.key, self.role, state):
             return None
         message = f"the key {self.key.hex()} is no longer authorized for {scope}"

@@ -21,6 +21,7 @@ from gary.core.messaging.rpc import RemoteResponder
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import PSEUDONYM_MARK
 from gary.model.roles import Role
+from gary.protocol import operations as ops
 from gary.protocol.operations import CLUSTER_KEYS, DEPLOYMENT_KEYS, OPERATIONS, ROLE_CALLERS, Caller, Operation, Trait
 from gary.text.shell_commands import shell_command
 
@@ -59,7 +60,8 @@ class SignedCommands:
         caller, role = self._authorize(here, order, operation, deployment)
         assert operation is not None
         self._replay_guard.take(order)
-        here.commands.running.add(responder, OperatorAccess(request.asker, order.operator, deployment, role))
+        preview = _preview_in(order, deployment) if caller is Caller.CREATOR else ""
+        here.commands.running.add(responder, OperatorAccess(request.asker, order.operator, deployment, role, preview))
         here.counters["orders_taken"] += 1
         arguments = {**order.arguments, CONFINED: role in (Role.VIEW, Role.DEPLOY)}
         command = Command(operation, arguments, responder, request.asker, order.operator)
@@ -82,7 +84,10 @@ class SignedCommands:
     ) -> tuple[Caller, Role | None]:
         """Return as what the key runs the command, and its role. Raises ``CommandError`` if it may not."""
         keys, state = here.key_access, None if deployment is None else deployment.state
-        grant, manages_nodes = keys.grant(order.operator, state), state is None and keys.manages_nodes(order.operator)
+        # A grant for a pattern lets its key join the proxy's network, but neither see nor change it.
+        with_patterns = state is None or not state.is_network or operation in (ops.HELLO, ops.NETWORK)
+        grant = keys.grant(order.operator, state, with_patterns=with_patterns)
+        manages_nodes = state is None and keys.manages_nodes(order.operator)
         is_known = operation is not None and operation.handler_for(CLUSTER_KEYS if state is None else DEPLOYMENT_KEYS)
         if not is_known and (grant is not None or manages_nodes):
             message = f"unknown operation {order.operation!r} in a signed command"
@@ -92,6 +97,14 @@ class SignedCommands:
             return caller, grant.role
         if operation and manages_nodes and operation.handler_for(Caller.NODE_MANAGER):
             return Caller.NODE_MANAGER, None
+        is_for_previews = operation is not None and operation.handler_for(Caller.CREATOR)
+        may_lack_state = operation is not None and Trait.WITHOUT_DEPLOYMENT in operation.traits
+        if (
+            is_for_previews
+            and (state or may_lack_state)
+            and keys.patterns(order.operator, _preview_in(order, deployment))
+        ):
+            return Caller.CREATOR, Role.DEPLOY
         key, needed = order.operator.hex(), Role.ADMIN if operation is None else operation.least_role()
         name = "" if deployment is None else deployment.name
         message = f"the key {key} is not authorized for {f'deployment {name!r}' if name else 'the cluster'}"
@@ -99,6 +112,8 @@ class SignedCommands:
             message += f" with the role {needed}: it has the role {grant.role}"
         elif any(keys.all_grants(order.operator, state)):
             message += ": its grant has expired"
+        elif patterns := sorted(each.pattern for each in keys.patterns(order.operator)):
+            message += f": it manages only the applications {', '.join(patterns)} that it has created"
         self._log_refusal(here, message, name)
         if state is not None and state.drill:
             hint = f"it is a drill, which only the admins of {state.drill.original} can use; "
@@ -130,6 +145,10 @@ def _deployment_of(here: CommandedNode, order: SignedCommand) -> Deployment | No
     if deployment is None:
         raise not_held()
     return deployment
+
+
+def _preview_in(order: SignedCommand, deployment: Deployment | None) -> str:
+    return deployment_name(order.arguments) if deployment is None else deployment.name
 
 
 def _name_of(command: Command, deployment: Deployment | None) -> str:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from gary.core.access.trust import tokens
 from gary.core.access.trust.ca_rotation import OVERLAP_S_MIN
 from gary.core.access.trust.invitations import USES_MAX, ClusterInvitation, TooManyInvitations
+from gary.core.access.trust.ledger_entries import PatternGrant
 from gary.core.commands.access.grant_json import grant_row
 from gary.core.commands.command import Command, failing_as
 from gary.core.commands.deployment_lookup import command_recipients
@@ -42,6 +43,8 @@ async def trust(here: CommandedNode, command: Command) -> TrustReply:
     standing = here.standing
     wall_s, ledger = here.clock.wall_s(), standing.ledger
     issuer = next((root for root in ledger.trusted(0.0) if root.public == standing.tls.issuer), None)
+    grants = [each for key in sorted(ledger.operators) for each in ledger.operators[key]]
+    wide = [each for each in grants if not isinstance(each, PatternGrant)]
     return {
         "cluster": ledger.cluster.hex(),
         "vouches": standing.vouches,
@@ -49,8 +52,13 @@ async def trust(here: CommandedNode, command: Command) -> TrustReply:
         "roots": [root.name for root in ledger.trusted(wall_s, standing.expiries)],
         "trusted_until": standing.overlaps_until_s(wall_s),
         "expelled": [_describe_expulsion(here, node) for node in ledger.expulsions],
-        "operators": sorted(key.hex() for key in ledger.operators),
-        "grants": [grant_row(here, key, each) for key in sorted(ledger.operators) for each in ledger.operators[key]],
+        "operators": sorted({each.operator.hex() for each in wide}),
+        "grants": [grant_row(here, each.operator, each) for each in wide],
+        "pattern_grants": [
+            {**grant_row(here, each.operator, each), "pattern": each.pattern, "domains": list(each.domains)}
+            for each in grants
+            if isinstance(each, PatternGrant)
+        ],
     }
 
 

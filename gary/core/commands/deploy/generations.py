@@ -15,6 +15,7 @@ from gary.core.commands.deploy.disk_estimate import disk_notes
 from gary.core.commands.deploy.earlier_specs import refusing_bad_specs
 from gary.core.commands.deploy.given_spec import permitted
 from gary.core.commands.deploy.plan import plan_change
+from gary.core.commands.deployment_lookup import check_not_purging
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import check_not_expelled
 from gary.core.commands.replies import status_json
@@ -64,7 +65,7 @@ async def create(
     planned = plan_change(here, command, id, None, spec, seeding, {})
     if command.has_flag("dry_run"):
         return {**planned, "notes": planned["notes"] + await disk_notes(here, None, spec)}
-    # A key that has signed the command has a grant for the cluster, and must not get one that outlasts it.
+    # A key that has signed the command has a grant in the ledger, and must not get one that outlasts it.
     operator = parse_credential(command) if command.arguments.get("operator") and not command.operator else None
     document = first_document(here, id, spec, operator, seeding, take_over, command, hostnames)
     deployment, change = store_new(here, id, document)
@@ -100,6 +101,8 @@ def first_document(
         take_over.record(generation, spec, draft)
     if operator is not None:
         draft.grant(generation.instance, operator.key, operator.watchword)
+    if command.is_confined and here.key_access.patterns(command.operator, spec.name):
+        draft.name_creator(generation.instance, command.operator)
     draft.stay(here.node)
     document.commit(draft)
     return document
@@ -112,6 +115,7 @@ def store_new(here: CommandedNode, id: DeploymentId, document: Document) -> tupl
         raise CommandError(
             ErrorCode.REFUSED, "cannot deploy: this node is leaving the cluster", "deploy through another node"
         )
+    check_not_purging(here, id, document.state.name)
     change = document.replica.heads()[0]
     deployment = here.adopt(id, document)
     deployment.sync.save(here.clock.now)

@@ -8,6 +8,7 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.model.errors import CommandError, ErrorCode
+from gary.model.roles import Role
 from gary.protocol import operations as ops
 from gary.spec import Spec, SpecError
 from gary.spec.drills import drill_of
@@ -58,6 +59,10 @@ async def _within_role(here: CommandedNode, command: Command, deployment: Deploy
     from gary.core.commands.access import confinement, shared_grants
 
     spec = confinement.confined(here, command, State() if deployment is None else deployment.state, spec)
-    if deployment is not None and command.operator:  # A key that creates an application has a grant for the cluster.
+    if deployment is None and command.operator and not here.key_access.has_role(command.operator, Role.DEPLOY):
+        from gary.core.commands.deploy.purge import check_no_foreign_data
+
+        await check_no_foreign_data(here, command.operator, spec.name)
+    if command.operator:
         await shared_grants.check_added(here, command, deployment, spec)
     return spec

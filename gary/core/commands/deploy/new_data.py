@@ -61,9 +61,10 @@ def reason_to_doubt(here: CommandedNode, command: Command, application: str) -> 
         return ""
     cluster, id = here.cluster, here.enrolment.id_of(application)
     gone = {*cluster.left, *cluster.expelled, *here.enrolment.former}
+    purging = here.tombstones.purges[id].hosts if id in here.tombstones.purges else ()
     members = here.deployments[id].state.holders if id in here.deployments else ()
     advertising = (host.node for host in here.losses.hosts.values() if id in host.deployments)
-    if down := {*cluster.responsible(id), *advertising, *members}.difference(cluster.alive, gone):
+    if down := {*cluster.responsible(id), *advertising, *members}.difference(cluster.alive, gone, purging):
         return f"{application} was on hosts that are down ({_named(here, down)})"
     away = set(cluster.away()).difference(gone, here.losses.find_replaced())
     # Without a majority, this node may be the one that is cut off. It knows a down node only from one that has seen it.

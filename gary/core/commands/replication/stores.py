@@ -50,10 +50,10 @@ async def remove_store(here: CommandedNode, name: str) -> None:
             remove = shell_command("gary remove {}", store.application)
             hint = f"if the data is no longer needed, remove the application first: '{remove}'"
             raise CommandError(ErrorCode.CONFLICT, f"{prefix}it has the data of {store.application}/{store.name}", hint)
-        await here.tasks.shield(_delete(here, store))
+        await here.tasks.shield(delete_store(here, store))
 
 
-async def _delete(here: CommandedNode, store: Store) -> None:
+async def delete_store(here: CommandedNode, store: Store) -> None:
     """Delete the store of a deployment that this node no longer has."""
     tasks, replicator = here.tasks, here.replicator
     with replicator.changing(store.deployment):

@@ -75,7 +75,7 @@ from gary.core.deployments.documents.fact_values import (
     pack,
     role_in,
 )
-from gary.core.deployments.documents.members import Grant, MemberRole
+from gary.core.deployments.documents.members import CREATOR, Grant, MemberRole
 from gary.core.deployments.documents.promises import Promise
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.drills.drill_records import DrillRecord, encode_drill
@@ -422,6 +422,10 @@ class Draft:
             else [True, self._node, watchword]
         )
         self._writes[OPERATORS, f"{instance}/{key.hex()}"] = pack(fields)
+
+    def name_creator(self, instance: str, key: bytes) -> None:
+        """Record that ``key`` has created the instance as a preview. To Gary 0.17, that is a revocation."""
+        self._writes[OPERATORS, f"{instance}/{key.hex()}"] = pack([False, self._node, b"", roles.Role.DEPLOY, CREATOR])
 
     def revoke(self, instance: str, key: bytes, role: roles.Role = roles.Role.ADMIN) -> None:
         """``role`` is the one that the key had. What the key has written outlasts its access."""

@@ -19,7 +19,7 @@ from gary.core.deployments.documents.document_entries import (
     Place,
     decode_number,
 )
-from gary.core.deployments.documents.members import DocumentMember, Grant, MemberRole
+from gary.core.deployments.documents.members import CREATOR, DocumentMember, Grant, MemberRole
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.networks.addresses import (
     MEMBER_SUBNETS,
@@ -398,7 +398,7 @@ def read_grant(key: str, raw: bytes) -> tuple[tuple[str, bytes], Grant]:
         VERIFICATION_SECRET_SIZE_BYTES if is_granted is True else 0
     ):
         raise ValueError("invalid operator verification secret: wrong type or length")
-    return (instance, public), Grant(is_granted is True, _node(by), watchword, role, expires_s)
+    return (instance, public), Grant(is_granted is True, _node(by), watchword, role, expires_s, more[1:2] == [CREATOR])
 
 
 def _node(value: object) -> NodeId:

@@ -23,6 +23,7 @@ class MemberRole(StrEnum):
 
 
 GONE = (MemberRole.LEFT, MemberRole.FORGOTTEN)
+CREATOR = "creator"
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,7 +39,8 @@ class Grant:
     """An operator's permission to manage the deployment.
 
     ``by``: the node that granted or revoked it. ``watchword``: the secret with which the operator verifies members.
-    ``expires_s``: Unix time, or 0 for never.
+    ``expires_s``: Unix time, or 0 for never. ``is_creator``: the key has created the instance with its grant for a
+    pattern, which is in the ledger. That alone permits nothing.
     """
 
     is_granted: bool
@@ -46,6 +48,7 @@ class Grant:
     watchword: bytes
     role: roles.Role = roles.Role.ADMIN
     expires_s: int = 0
+    is_creator: bool = False
 
     @property
     def is_limited(self) -> bool:

@@ -196,6 +196,13 @@ class State:
         living = self.instances
         return {key: grant for (instance, key), grant in self.grants.items() if grant.is_granted and instance in living}
 
+    @cached_property
+    def creator(self) -> bytes:
+        """The key whose preview this is, or empty bytes. It is none if anybody else has created an instance too."""
+        creators = {instance: key for (instance, key), grant in self.grants.items() if grant.is_creator}
+        keys = {creators.get(instance, b"") for instance in self.instances}
+        return keys.pop() if len(keys) == 1 else b""
+
     @property
     def is_removed(self) -> bool:
         return bool(self.specs or self.removed) and self.effective is None

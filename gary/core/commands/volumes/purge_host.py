@@ -1,0 +1,87 @@
+"""One host's part in ``gary remove --volumes``. Every host gets these requests, so they have no names (rule 2)."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from gary.core.commands.command import Command
+from gary.core.commands.deployment_lookup import held
+from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.volume_names import store_name
+from gary.core.commands.volumes.purger import ANSWER_WAIT_S, find_data, instances_here, stored_names
+from gary.core.deployments.documents.membership_proofs import digest
+from gary.core.storage.tombstones import Purge
+from gary.core.tasks import TaskFailed, wait_for
+from gary.core.volumes.path_search import salted_hash
+from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import DeploymentId, is_node_id
+
+if TYPE_CHECKING:
+    from gary.protocol.replies.common import Empty
+    from gary.protocol.replies.volumes import OwnDataReply
+
+EXPECTED_S = 60.0
+POLL_S = 0.1
+PURGES_MAX = 4096
+"""How many purges may wait for hosts that are down."""
+
+
+async def report(here: CommandedNode, command: Command) -> OwnDataReply:
+    """Reply with the application's data on this host. Only a node whose ``proof`` shows its name gets any names.
+
+    ``soon``: its purge is about to begin.
+    """
+    id, asker = command["id"], command.asker or here.node
+    if command["soon"] and id in here.deployments:
+        here.tombstones.expected[id] = here.clock.now + EXPECTED_S
+    found = await find_data(here, id)
+    applications = {*(each.application for each in found.created), *(each.store.application for each in found.groups)}
+    if any(
+        salted_hash(asker, name) != command["proof"]
+        for name in applications | {each.store.application for each in found.stores}
+    ):
+        raise CommandError(ErrorCode.REFUSED, "the request does not show the name of the application")
+    stores = (store_name(each.store.application, each.store.group) for each in found.stores)
+    living = map(digest, here.deployments[id].state.instances) if id in here.deployments else ()
+    return {
+        "names": [*(each.name for each in found.created if each.name not in found.kept), *stores],
+        "kept": found.kept,
+        "replicated": stored_names(found.groups),
+        "exported": stored_names(found.groups, is_exported=True),
+        "instances": sorted(instances_here(here, id).difference(living)),
+        "creator": salted_hash(id, " ".join(sorted(here.data_owners(id)[1]))),
+        "is_deployed": held(here, id) is not None,
+        "is_busy": id in here.deployments or here.is_purging(id),
+    }
+
+
+async def accept(here: CommandedNode, command: Command) -> Empty:
+    """Store the purge, and reply once this host has finished it."""
+    id, until = command["id"], here.clock.now + ANSWER_WAIT_S / 2
+    instances, spared = frozenset(command["instances"]), frozenset(command["spared"])
+    hosts = frozenset(filter(is_node_id, command["hosts"])) - {here.node}
+    check_room(here, id)
+    if instances_here(here, id) <= instances:
+        here.tombstones.expected[id] = here.clock.now + EXPECTED_S
+        if held(here, id) is not None:  # Only a member can tell it that the application is removed.
+            raise TaskFailed("the application is still deployed here")
+        hosts |= {here.node}
+    await begin(here, id, Purge(instances, spared, hosts))
+    while (purge := here.tombstones.purges.get(id)) and here.node in purge.hosts:
+        if here.clock.now > until:
+            raise TaskFailed("the data is still being deleted")
+        await here.tasks.sleep(POLL_S)
+    return {}
+
+
+def check_room(here: CommandedNode, id: DeploymentId) -> None:
+    if id not in here.tombstones.purges and len(here.tombstones.purges) >= PURGES_MAX:
+        message = f"cannot remove more volumes: those of {PURGES_MAX} applications wait for hosts that are down"
+        raise CommandError(ErrorCode.REFUSED, message, "bring those hosts back, or run 'gary expel NODE'")
+
+
+async def begin(here: CommandedNode, id: DeploymentId, purge: Purge) -> None:
+    written = wait_for(here.persist, [here.tombstones.add_purge(id, purge)])
+    here.tombstones.expected.pop(id, None)
+    here.advance_purges()
+    await written

@@ -1,0 +1,211 @@
+"""``gary remove --volumes`` deletes an application's data on every host, and nothing else."""
+
+from __future__ import annotations
+
+import io
+import random
+from dataclasses import replace
+
+import pytest
+
+from gary.core.storage.tombstones import Purge
+from gary.spec import Constraint, Mount, MountType
+from tests.simulations.replicated import VOLUME, database
+from tests.simulations.simulated_cli import run_gary
+from tests.simulations.support import app, cluster_of, is_whole, long, settled, soak
+
+PLAIN = app(1, mounts=(VOLUME,))
+SPECS = {"plain": PLAIN, "replicated": database()}
+
+
+def start(spec=PLAIN, count=4, seed=1):
+    return settled(cluster_of(count, seed, has_private_networks=True), spec)
+
+
+def runs_on(host):
+    """Return the runs that have written anything that the host has: volumes, live data and snapshots."""
+    stores = host.data.stores.values()
+    trees = [*(each.live for each in stores if each.live), *(t for each in stores for _, t in each.snapshots.values())]
+    contents = [host.data.contents, *(tree.contents for tree in trees)]
+    return {run for each in contents for runs in each.values() for run in runs}
+
+
+def home_of(cluster):
+    (name,) = cluster.running()["web/1"]
+    return next(host for host in cluster.hosts if host.name == name)
+
+
+def purge(cluster, host, **arguments):
+    return cluster.answer(host, "purge", {"app": "shop", "timeout_s": 20, **arguments})
+
+
+def is_clean(cluster, since_s=float("inf")):
+    """Whether no host has data from before ``since_s``, or a purge left to do."""
+    is_old = any(run.started_s < since_s for host in cluster.hosts for run in runs_on(host))
+    return not is_old and not any(host.agent.here.tombstones.purges for host in cluster.hosts)
+
+
+def others(cluster, host):
+    return [each for each in cluster.hosts if each is not host]
+
+
+@pytest.mark.parametrize("kind", ["plain", long("replicated")])
+def test_the_command_lists_the_data_and_deletes_it_only_with_consent(kind):
+    cluster = start(SPECS[kind])
+    home, errors = home_of(cluster), io.StringIO()
+    assert run_gary(cluster, cluster.hosts[3], "remove", "shop", "--volumes", errors=errors)[0] == 5
+    assert f"to delete on {home.name}: shop{'_data' if kind == 'plain' else '@'}" in errors.getvalue()
+    assert is_whole(cluster, home)
+    assert run_gary(cluster, cluster.hosts[3], "remove", "shop", "--volumes", "--yes") == (
+        0,
+        "removed shop and its data\n",
+    )
+    assert not any(host.data.contents or host.data.stores for host in cluster.hosts)
+    cluster.run(5.0)
+    assert is_clean(cluster)
+    assert not any(host.agent.here.retained_data.deployments for host in cluster.hosts)
+
+
+@pytest.mark.long
+def test_old_copies_go_too_also_after_a_plain_removal():
+    cluster = start()
+    first = home_of(cluster)
+    cluster.answer(first, "move", {"app": "shop", "slot": "web/1", "to": others(cluster, first)[0].name})
+    cluster.run(30.0)
+    assert sum(bool(runs_on(host)) for host in cluster.hosts) == 2
+    cluster.answer(first, "remove", {"app": "shop"})
+    cluster.run(10.0)
+    assert len(purge(cluster, cluster.hosts[3])["hosts"]) == 2
+    assert cluster.run_until(lambda: is_clean(cluster), 10.0)
+    assert "no such deployment" in cluster.command(first, "purge", {"app": "blog"}).error["error"]["message"]
+
+
+@pytest.mark.long
+def test_named_external_and_shared_volumes_and_bind_mounts_stay():
+    on_first = {"constraints": (Constraint("node.hostname", True, "n0"),)}
+    lent, guarded = (Mount(MountType.VOLUME, name, f"/{name}") for name in ("lent", "guarded"))
+    mounts = (VOLUME, lent, Mount(MountType.VOLUME, "named", "/named", external_name="photos"))
+    cluster = start(app(1, mounts=(*mounts, guarded), **on_first), count=2)
+    first = cluster.hosts[0]
+    settled(cluster, app(1, mounts=(*mounts, replace(guarded, source="", external_name="shop_guarded")), **on_first))
+    borrowed = replace(lent, source="", external_name="shop_lent", read_only=True)
+    settled(cluster, app(1, name="blog", mounts=(borrowed,), **on_first))
+    cluster.answer(first, "stop", {"app": "blog"})
+    cluster.run(5.0)
+    first.data.contents["/srv/x"] = first.data.contents["shop_data"]
+    (row,) = purge(cluster, first)["hosts"]
+    assert (row["names"], sorted(row["kept"])) == (["shop_data"], ["photos", "shop_guarded", "shop_lent"])
+    assert sorted(first.data.contents) == ["/srv/x", "photos", "shop_guarded", "shop_lent"]
+
+
+@pytest.mark.long
+def test_replicated_data_that_must_stay_is_exported_first():
+    cluster = start(database(mounts=(replace(VOLUME, external_name="photos"),)), count=3)
+    first = cluster.hosts[0]
+    assert (
+        "replicated storage also has photos"
+        in cluster.command(first, "purge", {"app": "shop"}).error["error"]["message"]
+    )
+    cluster.answer(first, "remove", {"app": "shop"})
+    cluster.run(10.0)
+    cluster.answer(first, "export_data", {"application": "shop"})
+    purge(cluster, first)
+    assert not any(host.data.stores for host in cluster.hosts)
+    assert any(host.data.contents.get("photos") for host in cluster.hosts)
+
+
+@pytest.mark.long
+def test_consent_for_one_application_does_not_delete_the_next():
+    cluster = start(count=2)
+    first = cluster.hosts[0]
+    expected = purge(cluster, first, dry_run=True)["instances"]
+    cluster.answer(first, "remove", {"app": "shop"})
+    settled(cluster, PLAIN)
+    assert (
+        "meanwhile" in cluster.command(first, "purge", {"app": "shop", "expected": expected}).error["error"]["message"]
+    )
+    assert is_whole(cluster, first)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kind", SPECS)
+@pytest.mark.parametrize("absence", ["power", "partition"])
+def test_a_home_that_returns_deletes_its_data_and_a_later_deploy_keeps_its_own(kind, absence):
+    cluster = start(SPECS[kind])
+    home = home_of(cluster)
+    first, *_, last = others(cluster, home)
+    (cluster.kill if absence == "power" else cluster.cut)(home)
+    cluster.run(20.0)
+    assert purge(cluster, first)["pending"] == [home.name]
+    cluster.restart(first)
+    cluster.run(10.0)
+    deployed_s = cluster.clock.now
+    settled(cluster, SPECS[kind], last)
+    written = {run for host in others(cluster, home) for run in runs_on(host)}
+    assert written
+    cluster.start(home) if absence == "power" else cluster.heal()
+    assert cluster.run_until(lambda: is_clean(cluster, deployed_s), 90.0, 1.0)
+    cluster.run(30.0)
+    assert is_whole(cluster, last)
+    assert {run[:3] for run in runs_on(home_of(cluster))} == {run[:3] for run in written}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("later", ["running", "removed", "removed by 0.17"])
+def test_a_late_purge_leaves_the_data_of_a_later_deploy(later):
+    """The only node that knows that the home has yet to answer is away during the later deploy."""
+    cluster = start(replace(PLAIN, resilience=2), count=2)
+    home = home_of(cluster)
+    (other,) = others(cluster, home)
+    instances = purge(cluster, other)["instances"]
+    home.release = "0.17.0" if "0.17" in later else ""
+    cluster.restart(home)
+    cluster.run(10.0)
+    settled(cluster, app(1, mounts=(VOLUME,), constraints=(Constraint("node.hostname", True, home.name),)), other)
+    (id,) = other.agent.deployments
+    if later != "running":
+        cluster.answer(other, "remove", {"app": "shop"})
+        cluster.run(10.0)
+    home.release = ""
+    cluster.restart(home)
+    cluster.run(10.0)
+    written = runs_on(home)
+
+    def repeat(agent, now):
+        agent.here.tombstones.add_purge(id, Purge(frozenset(instances), hosts=frozenset([home.node])))
+        agent.here.advance_purges()
+        return agent.here.take_effects()
+
+    cluster.act(other, repeat)
+    assert cluster.run_until(lambda: not other.agent.here.tombstones.purges, 30.0)
+    assert runs_on(home) == written != set()
+
+
+@pytest.mark.parametrize("seed", [*map(long, range(2)), *map(soak, range(2, 40))])
+def test_random_faults_during_a_purge_leave_exactly_the_later_deploys_data(seed):
+    rng = random.Random(seed)
+    spec = SPECS[rng.choice(sorted(SPECS))]
+    cluster = start(spec, seed=seed)
+    first = rng.choice(cluster.hosts)
+    victim, second = rng.sample(others(cluster, first), 2)
+    fault = rng.choice([cluster.kill, cluster.cut, cluster.restart, lambda host: cluster.kill(host, with_host=False)])
+    cluster.clock.after(rng.choice([0.0, rng.uniform(0, 0.3)]), lambda: fault(victim))
+    cluster.clock.after(rng.uniform(0, 1.0), lambda: cluster.restart(second))
+    for _ in range(5):
+        if cluster.command(first, "purge", {"app": "shop", "timeout_s": 5}, wait_s=60.0).error is None:
+            break
+        cluster.run(10.0)
+    else:
+        pytest.fail("the command never succeeds")
+    cluster.run(rng.uniform(0, 30))
+    deployed_s = cluster.clock.now
+    assert cluster.run_until(lambda: cluster.deploy(first, spec, new_data=True).error is None, 120.0, 5.0)
+    cluster.run(rng.choice([0.0, rng.uniform(0, 30)]))
+    cluster.heal()
+    if victim.agent is None:
+        cluster.start(victim)
+    cluster.run(rng.uniform(0, 1.0))
+    cluster.restart(victim)
+    written = {run[:3] for host in cluster.hosts for run in runs_on(host) if run.started_s >= deployed_s}
+    assert cluster.run_until(lambda: is_clean(cluster, deployed_s) and is_whole(cluster, first), 150.0, 1.0)
+    assert written <= {run[:3] for run in runs_on(home_of(cluster))}
