@@ -6,8 +6,9 @@ import re
 
 import pytest
 
-from gary.core.nodes import advertising
+from gary.core.nodes import advertising, node_profile
 from gary.storage.base import Table
+from gossip.membership import view
 from gossip.membership.swim import PEERS_MAX
 from simulations import fault_schedule
 from simulations.cluster import Cluster
@@ -25,6 +26,28 @@ def test_a_node_advertises_a_new_deployment_together_with_its_reservations() -> 
     cluster.run(4.0)
     (id,) = directory.names()
     assert {directory.version(node).counter - before[node] for node in directory.responsible(id)} == {1}
+
+
+def test_all_hosts_share_one_encoding_and_one_check_of_an_advertisement(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster, encoded, checked = Cluster(12, seed=1), [], []
+    cluster.form()
+    cluster.run(3.0)
+    encode, node_id_of = view.encode, node_profile.node_id_of
+    monkeypatch.setattr(view, "encode", lambda message: encoded.append(message) or encode(message))
+    monkeypatch.setattr(node_profile, "node_id_of", lambda key: checked.append(key) or node_id_of(key))
+    node_profile.decode_profile.cache_clear()
+    drained = cluster.hosts[0]
+
+    def drain(agent, now):
+        agent.here.advertising.is_drained = True
+        agent.here.announce_offers()
+        return agent.here.take_effects()
+
+    cluster.act(drained, drain)
+    cluster.run(2.0)
+    assert all(host.agent.here.cluster.is_drained(drained.node) for host in cluster.hosts)
+    assert len(encoded) <= 2, "once by its author, and once for all others"
+    assert len(checked) == 1
 
 
 def test_stored_peers_are_replaced_when_they_go_down_and_not_when_others_return() -> None:
