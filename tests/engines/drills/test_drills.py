@@ -158,10 +158,10 @@ def test_files_and_rows_come_back_from_before_a_bad_job(hosts: Cluster, project:
         user, compose = User(holder, project / "key"), project / "compose.yaml"
         hosts.always(lambda: True, 2.0, "the snapshot is older than the margin for a job")
         before, file = entries(user.output("cp", "shop/db:/data", "-")), json.loads(compose.read_text())
-        file["services"]["migrate"] = service("echo wrong > /data/f", volumes=["data:/data"])
-        file["services"]["migrate"]["deploy"] = {"mode": "replicated-job"}
+        file["services"]["migrate"] = service("true", deploy={"mode": "replicated-job"})
         compose.write_text(json.dumps(file))
         home.agent.gary("deploy", str(compose))
+        run_in([home], "db/1", "sh", "-c", "echo wrong > /data/f")  # As the job would, over the network.
         print(user.output("snapshots", "shop/db").decode())
         (id,) = (row["id"] for row in home.agent.gary("snapshots", "shop/db")["snapshots"] if row["before_jobs"])
         for source in (("--snapshot", id), ("--backup",)):
@@ -174,6 +174,7 @@ def test_files_and_rows_come_back_from_before_a_bad_job(hosts: Cluster, project:
             assert b"it has /anonymous, /app.conf, /data, /data/inner, /files" in outside.stderr
         drill = user.output("drill", "shop", "--snapshot", id, "--keep", "--check", "db=cat /data/f").decode()
         print(drill)
+        assert "with generation 1" in drill
         assert ["saved", "wrong"] in map(str.split, drill.splitlines())
         user.output("remove", "shop-drill")
         run_in([home], "db/1", "rm", "/data/f")
