@@ -107,7 +107,7 @@ POSTGRES_WITH_INIT = replace(POSTGRES, name="postgres-with-init", layers=_postgr
 _POSTGRES_FILES = ("bin/initdb", "bin/p[gos]*", "bin/vacuumdb", "lib/*.so*", "share/*.*", "share/extension")
 POSTGRES_18 = Image(
     "postgres-18",
-    lambda: _conda_forge(["postgresql=18"], *_POSTGRES_FILES, "share/timezonesets", "share/tsearch_data"),
+    lambda: _conda_forge(["postgresql=18"], *_POSTGRES_FILES, "share/*zone*", "share/tsearch_data"),
     "postgres",
     volumes=["/var/lib/postgresql"],
     environment=["PGDATA=/var/lib/postgresql/18/docker"],

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-import shlex
+import sys
 import tempfile
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -61,7 +61,8 @@ class Shop:
         done = self.host.agent.run("deploy", str(self.directory / "compose.yaml"), timeout_s=TIMEOUT_S)
         assert done.exit_code == 0, done.talk + self.host.agent.run("logs", "shop/db").output
         # Without a health check, the deploy does not wait for the init script.
-        is_up = "pg_isready -h 127.0.0.1" if dump == "postgres" else f"{dump} -h 127.0.0.1 2>&1 | grep 'ERROR 1[01]'"
+        has_port = f"{dump} -uroot '-p{PASSWORD}' -Ne 'SELECT @@skip_networking' | grep -x 0"
+        is_up = "pg_isready -h 127.0.0.1" if dump == "postgres" else has_port
         self.run("sh", "-c", f"until {is_up}; do sleep 0.2; done")
 
     def gary(self, command: str) -> Any:
@@ -82,7 +83,7 @@ class Shop:
     def type(self, console: str) -> None:
         """Run the commands of a block of the guide in the project's directory."""
         agent = self.host.agent
-        gary = f'gary() {{ {shlex.join(agent.release.command())} "$@"; }}'
+        gary = f'gary() {{ PYTHONPATH={REPOSITORY} {sys.executable} -m gary "$@"; }}'
         script = "\n".join([f"cd {self.directory}", gary, *re.findall(r"(?m)^\$ (.*)", console)])
         environment = {"GARY_SOCKET": str(agent.directory / "agent.sock"), **agent.docker_environment}
         print(run(self.host.machine.entering(["sh", "-ec", script], environment), timeout_s=TIMEOUT_S))

@@ -1,4 +1,8 @@
 # As in the public image, init scripts run on a temporary server without TCP, and local clients need no password.
+if [ -d /opt/conda ]; then  # These programs look for their files where conda-forge has installed them.
+    prefix=$(dirname "$(pg_config --sharedir)")
+    [ -e "$prefix" ] || { mkdir -p "$(dirname "$prefix")"; ln -s /opt/conda "$prefix"; }
+fi
 mkdir -p -m 777 /var/run/postgresql
 if [ ! -e "$PGDATA/PG_VERSION" ]; then
     user=${POSTGRES_USER:-postgres}
