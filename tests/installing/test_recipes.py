@@ -5,6 +5,7 @@ The hosts reach no public registry, so the images are made of Debian's packages,
 The setup gets a package, because other tests show that hosts can build one.
 """
 
+import contextlib
 import json
 import re
 import shlex
@@ -73,9 +74,8 @@ class Scene:
         return self.laptop.gary("status shop")["generation"]
 
 
-def publish_nginx(hosts, client, directory):
-    """Start the registry, which ends with its machine, and push an image that serves the official one's directory."""
-    Registry(client, directory, address(CLIENT), 5000, "").start()
+def publish_nginx(hosts):
+    """Push an image that serves the same directory as the official one."""
     for host in hosts:
         write_files(host.root, {"etc/docker/daemon.json": json.dumps({"insecure-registries": [REGISTRY]})})
         host.run("systemctl restart docker")
@@ -87,11 +87,17 @@ def publish_nginx(hosts, client, directory):
 
 @pytest.fixture(scope="module")
 def scene(debian_12):
-    with booted_hosts([prepared(debian_12)] * 2) as (hosts, client), laptop_for(hosts, client) as laptop:
+    with (
+        booted_hosts([prepared(debian_12)] * 2) as (hosts, client),
+        laptop_for(hosts, client) as laptop,
+        contextlib.ExitStack() as stopping,
+    ):
         vps, home = hosts
         client.run(["sh", "-ec", NAT])
         home.run(f"ip address flush dev eth0; ip address add {HOME}/24 dev eth0; ip route add default via {ROUTER}")
-        publish_nginx(hosts, client, laptop.home)
+        (registry := Registry(client, laptop.home, address(CLIENT), 5000, "")).start()
+        stopping.callback(registry.stop)
+        publish_nginx(hosts)
         laptop.configure_ssh({"vps": PUBLIC, "home": HOME})
         print(laptop.run(CONNECTING))
         print(laptop.run(SETTING_UP.replace("--yes", f"--yes --package {cached_package(debian_12)}")))
