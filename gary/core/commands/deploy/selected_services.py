@@ -47,6 +47,7 @@ def with_other_services(here: CommandedNode, command: Command, state: State, giv
     spec = replace(
         old,
         services=(*own.services, *rest),
+        restore=None,  # The plan brings back one that is unfinished.
         networks=tuple(each for each in networks.values() if each != Network(each.name)),
         new_directories=tuple(each for each in asked.values() if each.may_create or each in own.new_directories),
     )
