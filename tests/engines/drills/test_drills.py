@@ -338,9 +338,9 @@ def test_a_duplicate_gets_each_kind_of_mount_reaches_nothing_and_keeps_its_data(
         def in_duplicate(line: str) -> list[str]:
             return home.agent.run("exec", "staging/db", "--", "sh", "-c", line).output.split()
 
-        outside.engine.import_image(image_archive(), IMAGE)
         for each in (home, outside):
-            each.docker("run", "--detach", "--network=host", "--stop-signal=KILL", IMAGE, *answering("echo host"))
+            each.engine.import_image(image_archive(), "server:1")
+            each.docker("run", "--detach", "--network=host", "--stop-signal=KILL", "server:1", *answering("echo host"))
         ask = "; ".join(f"timeout 2 nc {address(each.number)} {PORT} < /dev/null" for each in (home, outside))
         done = home.agent.run("restore", "shop", "--name", "staging", timeout_s=180.0)
         assert done.exit_code == 0, done.talk + done.output
