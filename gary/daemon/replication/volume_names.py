@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -146,10 +146,18 @@ class HostVolumeNames:
                     await asyncio.to_thread(self._point, name)
                 elif self._mark in await asyncio.to_thread(volume_links.target_of, path):
                     await self._host.volume_store().remove_link(name, self._links.pop(name))
+            await asyncio.to_thread(self._remove_directories, {*self._links, *wanted})
         except _ERRORS as error:
             _log.warning("cannot update the names of replicated volumes: %s", paths.describe(error))
             return False
         return all([self._request is request and await self._try(group, mount) for group, mount in wanted.values()])
+
+    def _remove_directories(self, kept: Container[str]) -> None:
+        """Remove what ``_link_to`` has created for other names. Those directories have only links."""
+        for directory in [each for each in self._directory.glob("*") if each.name not in kept]:
+            for link in directory.iterdir():
+                link.unlink()
+            directory.rmdir()
 
     async def _try(self, group: GroupNames, mount: DataMount) -> bool:
         try:

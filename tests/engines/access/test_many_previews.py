@@ -70,7 +70,13 @@ def traces(host):
     state, directories = host.machine.outside(host.agent.directory), host.machine.outside(Path(APPLICATIONS_DIRECTORY))
     files = (path.relative_to(state) for path in state.rglob("*") if len(path.relative_to(state).parts) > 1)
     loops = (path.read_text().strip() for path in Path("/sys/block").glob("loop*/loop/backing_file"))
-    rules = output("nft", "--stateless", "list", "ruleset")
+    # One rule lists the addresses that the host had when the agent started. Only those that it has lost are left over.
+    own = set(re.findall(r"inet ([\d.]+)", output("ip", "address")))
+    rules = re.sub(
+        r"daddr \{ (.*) \} goto large",
+        lambda found: str(sorted(set(found[1].split(", ")) - own)),
+        output("nft", "--stateless", "list", "ruleset"),
+    )
     return {
         "containers": sorted(host.docker("ps", "--all", "--format", "{{.Names}}").split()),
         "volumes": sorted(host.docker("volume", "ls", "--quiet").split()),
@@ -126,6 +132,6 @@ def test_fifty_previews_leave_disks_loop_devices_and_firewall_rules_as_before(sc
         return [each for each in changed if each[2]]
 
     with contextlib.suppress(AssertionError):  # The next line shows what is left.
-        cluster.eventually(lambda: not differences(), 60.0, "the hosts are as before")
-    assert not differences()
+        cluster.eventually(lambda: not differences(), 30.0, "the hosts are as before")
+    assert not (left := differences()), "\n".join(map(str, left))
     assert scene.first.agent.gary("status", "shop")["state"] == "whole"
