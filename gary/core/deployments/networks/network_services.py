@@ -263,19 +263,22 @@ def guests(
                         routing_of(running, wanted, () if promise is None else promise.exposed, others),
                     ),
                 )
-    if state.stopped_services:
-        yield from _stopped_sites(id, state, node, slots)
+    yield from _stopped_sites(id, state, node, slots)
 
 
 def _stopped_sites(
     id: DeploymentId, state: State, node: NodeId, present: Collection[Slot]
 ) -> Iterator[tuple[Network, SharedEndpoint]]:
-    """The kept container of a stopped site stays in the proxy's network, so that its domains remain its own."""
+    """The kept container of a site stays in the proxy's network until it starts, so its domains remain its own."""
     network = next((each for each in state.network.shared if each.external_name == PROXY_NETWORK), None)
     if network is None or state.spec is None:
         return
-    sites = {name for _, name in https_domains(state.spec)} & state.stopped_services
-    for own in (each for each in state.promises if each.node == node and each.old_run and each.slot not in present):
-        if own.state is PromiseState.WITHDRAWN and (name := service_of(own.slot)) in sites:
-            endpoint = SharedEndpoint(node, shared_slot(id, own.slot), name, has_virtual=False, application=state.name)
-            yield network, replace(endpoint, routing=routing_of(state.services[name], None, ()))
+    marked = (each for each in state.promises if each.old_run and each.node == node and each.slot not in present)
+    kept = [each.slot for each in marked if each.state is PromiseState.WITHDRAWN]
+    sites = {name for _, name in https_domains(state.spec)} if kept else ()
+    for slot in (each for each in kept if service_of(each) in sites):
+        service = state.services[service_of(slot)]
+        aliases = tuple(alias.name for alias in service.aliases if alias.network in ("", network.name))
+        has_virtual = service.endpoint_mode is EndpointMode.VIP and service.name not in state.stopped_services
+        endpoint = SharedEndpoint(node, shared_slot(id, slot), service.name, aliases, False, has_virtual, state.name)
+        yield network, replace(endpoint, routing=routing_of(service, None, ()))
