@@ -17,6 +17,8 @@ from gary.network.system_tools import ip, table_removal
 
 _DEVICE: Final = re.compile(r"[\w.@+-]+", re.ASCII)
 """Matches device names that are safe to put between quotes in an nftables rule."""
+_BRIDGE: Final = re.compile(r"gary-[0-9a-f]{8}")
+"""The bridges of private networks come and go, while these rules are loaded once."""
 _RULES: Final = """\
 table netdev {table} {{
     chain large {{
@@ -53,6 +55,7 @@ def rules(table: str, mtu: int, listed_addresses: str) -> str:
     links = [
         (link, [address["local"] for address in link["addr_info"] if address["family"] == "inet"])
         for link in json.loads(listed_addresses)
+        if not _BRIDGE.fullmatch(link["ifname"])
     ]
     addresses = ", ".join(sorted({address for _, own in links for address in own}))
     devices = [link for link, own in links if own and link["mtu"] > mtu and "LOOPBACK" not in link["flags"]]

@@ -268,3 +268,11 @@ def test_the_fragment_rules_change_when_a_device_is_recreated_so_that_they_are_l
     first, second = (fragments.rules("gary", 1420, json.dumps([link | {"ifindex": index}])) for index in (7, 8))
     assert '"tun0"' in first
     assert first != second
+
+
+def test_the_rules_for_fragments_keep_no_address_of_a_private_network() -> None:
+    links = [
+        {"ifindex": 2, "ifname": name, "mtu": 1500, "flags": [], "addr_info": [{"family": "inet", "local": address}]}
+        for name, address in (("eth0", "192.0.2.1"), ("gary-0123abcd", "10.145.48.32"))
+    ]
+    assert "ip daddr { 192.0.2.1 } goto large" in fragments.rules("gary", 1420, json.dumps(links))
