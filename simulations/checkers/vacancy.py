@@ -7,13 +7,14 @@ from typing import Final
 
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_entries import PROMISES
+from gary.core.deployments.documents.members import MemberRole
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.io.effects import Effect, Persist
 from gary.model.identity import Claim, DeploymentId, NodeId, Slot
 from gary.model.reasons import ReasonCode
 from gary.storage.base import AppendChanges, PutSnapshot
 from simulations.checkers.base import Checker
-from simulations.checkers.documents import active_groups, active_promises, finished_moves, is_former_member
+from simulations.checkers.documents import active_groups, active_promises, finished_moves
 from simulations.checkers.expected import writes_volume
 from simulations.cluster import Cluster
 from simulations.host import AnyAgent, Host
@@ -69,11 +70,13 @@ def _known_runners(agent: AnyAgent, document: Document, mine: Promise, unwritabl
     state, place = document.state, (PROMISES, f"{mine.node}/{mine.slot}")
     if any(entry.record.home == mine.node and mine.slot in entry.slots for entry in active_groups(state)):
         return
+    members = {node for node, member in state.members.items() if member.role is MemberRole.MEMBER}
     sources = {m.source for m in state.sends if mine.slot in m.slots and m.id in finished_moves(state, mine.node)}
     for other in active_promises(state, mine.slot):
         is_rival = other.node != mine.node and other.generation == mine.generation and not other.yielding
         is_well = other.state is PromiseState.HEALTHY and agent.alive.get(other.node) == other.boot_epoch
-        is_there = is_rival and is_well and not is_former_member(state, other.node)
+        # The write that has ``mine`` may invite a former member again. Its promises did not count until then.
+        is_there = is_rival and is_well and other.node in members
         # A finished job counts as healthy. It has no container that a move could stop before the target takes over.
         is_moved_job = other.reason_code is ReasonCode.COMPLETED and other.node in sources
         # A claim is higher than all that its node knew. The promise may have been rewritten before it was submitted.
