@@ -465,7 +465,7 @@ DEPLOY: Operation[deploy.DeployReply] = Operation(
 REMOVE: Operation[deploy.RemoveReply] = Operation(
     "remove", {_ADMIN | _CREATOR: "deploy.remove:remove"}, "DELETE /v1/deployments/{app}", traits=_ON_NETWORKS
 )
-PURGE: Operation[volumes.PurgeReply] = Operation(
+PURGE: Operation[volumes.PurgeReply, common.Empty] = Operation(
     "purge",
     {_ADMIN | _CLUSTER_ADMIN | _CREATOR: "deploy.purge:purge"},
     f"{_POST}/purge",

@@ -30,11 +30,11 @@ class Listings:
         self._signer = signer
         self._map_summaries = map_summaries
         self.places: dict[str, Location] = {}
-        """Where each deployment of the last listing is, by name. Those of the local agent have no ``holders``."""
+        """Where each deployment of the last listing is, by name. The place is empty for the local agent."""
 
     def deployments(self, answer: PsReply) -> PsReply:
         """Complete the local agent's response to ``ps`` with summaries of the deployments on other nodes."""
-        self.places = {each["name"]: {"deployment": each["id"], "holders": []} for each in answer["deployments"]}
+        self.places = {each["name"]: {"deployment": "", "holders": []} for each in answer["deployments"]}
         found, unanswered, withheld = self._summaries(answer.get("elsewhere", ()))
         listing: PsReply = {
             "deployments": _by_name([*answer["deployments"], *found]),

@@ -83,6 +83,7 @@ def _request_json(agent: AgentDouble, method: str, path: str, body: object = Non
                 "no_way_back": False,
                 "operator": None,
                 "take_over": False,
+                "services": None,
                 "use_data": None,
                 "new_data": False,
                 "under_compose": False,

@@ -26,11 +26,12 @@ from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId
 from gary.protocol import operations as ops
 from gary.protocol.reading import read_or_none
+from gary.protocol.replies.common import Empty
 from gary.protocol.replies.volumes import OwnDataReply, PurgedHost, PurgeReply
 from gary.text.shell_commands import shell_command
 
 
-async def purge(here: CommandedNode, command: Command, granted: Deployment | None = None) -> PurgeReply:
+async def purge(here: CommandedNode, command: Command[Empty], granted: Deployment | None = None) -> PurgeReply:
     """``expected``: the ``instances`` of the dry run to which the user has agreed."""
     name = deployment_name(command.arguments) if granted is None else granted.name
     id, is_dry_run = here.enrolment.id_of(name), command["dry_run"]
