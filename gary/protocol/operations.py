@@ -304,12 +304,7 @@ REVOKE_KEY: Operation[access.GrantReply] = Operation(
     traits=_UNINTERRUPTIBLE,
 )
 CHECK_GRANT: Operation[access.CheckGrantReply] = Operation(
-    "check_grant",
-    {_NODE: "access.shared_grants:answer"},
-    "",
-    _ID,
-    Field("key", text(64)),
-    Field("domains", strings, None),
+    "check_grant", {_NODE: "access.shared_grants:answer"}, "", _ID, Field("key", text(64))
 )
 HELLO: Operation[routing.HelloReply] = Operation("hello", {DEPLOYMENT_KEYS: "access.grants:hello"})
 _RELAY = (_NODE_ID, Field("envelope", text(3 * 1024 * 1024)), Field("timeout_s", seconds(), 30.0))
@@ -550,6 +545,9 @@ LAYER_FILES: Operation[deploy.LayerFilesReply] = Operation(
 _SOUGHT = (Field("own", text(512)), Field("sought", array), Field("similar", strings), Field("measures", flag, False))
 SEARCH_DATA: Operation[deploy.SearchDataReply] = Operation(
     "search_data", {_NODE: "deploy.data_choice.host_report:answer"}, "", _SALTED[0], *_SOUGHT
+)
+SEARCH_DOMAINS: Operation[access.SearchDomainsReply] = Operation(
+    "search_domains", {_NODE: "access.shared_grants:answer_search"}, "", *_SALTED[:2], Field("digests", strings)
 )
 _USERS = (*_SALTED[:2], Field("sought", array), Field("targets", strings))
 SEARCH_USERS: Operation[volumes.SearchUsersReply] = Operation(

@@ -122,8 +122,9 @@ class GrantReply(TypedDict):
 
 
 class CheckGrantReply(TypedDict):
-    """``users``: for each domain in question, the ``application_id`` of the endpoints that have it."""
-
     may_use: bool
     has_lost: bool
-    users: NotRequired[dict[str, list[str]]]
+
+
+class SearchDomainsReply(TypedDict):
+    taken: list[str]

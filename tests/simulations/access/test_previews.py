@@ -12,7 +12,7 @@ from gary.model.errors import CommandError, ErrorCode
 from gary.model.roles import matches
 from gary.protocol import operations as ops
 from gary.protocol.operations import OPERATIONS
-from gary.spec import Alias, Mount, MountType, Network, Port, Service, Spec, shared_network, to_json
+from gary.spec import Alias, Constraint, Mount, MountType, Network, Port, Service, Spec, shared_network, to_json
 from gary.spec.domains import domain_labels
 from gary.spec.external import secret
 from simulations.content.placeholders import blobs_of
@@ -22,6 +22,7 @@ from tests.simulations.images.test_content import ONE
 from tests.simulations.networks.test_proxies import edge
 from tests.simulations.simulated_cli import run_gary
 from tests.simulations.support import asked, cluster_of, is_whole, planted, replace_with_release, settled
+from tests.simulations.traffic import Traffic
 
 pytestmark = pytest.mark.long
 
@@ -41,7 +42,8 @@ class Scene:
 
     def __init__(self):
         self.cluster = cluster = cluster_of(3, 1, has_private_networks=True)
-        self.first = cluster.hosts[0]
+        self.first, self.traffic = cluster.hosts[0], Traffic(cluster)
+        cluster.watch(self.traffic)
         for host in cluster.hosts:
             cluster.transfer_service.give(host, "img", ONE)
         cluster.answer(self.first, "deploy", {"spec": to_json(secret("token", b"production"))})
@@ -161,7 +163,7 @@ ATTEMPTS = [
     (shared_network("shop-pr-1"), "creates a shared network"),
     (secret("shop-pr-1", b"x"), "not authorized"),
     (site(domain="shop.example.com"), "adds the domain"),
-    (site(domain=DOMAINS), "adds the domain"),
+    (site(domain=DOMAINS), "wildcard domain"),
     (site(domain=TAKEN), "another application has it"),
     (_labelled(traefik__http__routers__x__rule="PathPrefix(`/`)"), "routing label"),
     (_labelled(traefik__http__routers__x__rule="Host(`a.preview.example.com`) || Path(`/`)"), "routing label"),
@@ -180,7 +182,8 @@ ATTEMPTS = [
     (site(ports=(Port(80, host_range="80-90"),)), "fixed port 80-90"),
     (replace(site(), networks=(Network("own", subnet="10.9.0.0/24"), PROXY)), "subnet"),
     (site(aliases=(Alias("api.example.com"),)), "the name api.example.com"),
-    (site(hostname="shop-web-1"), "the name shop-web-1"),
+    (site(aliases=(Alias("shop-web-1"),)), "the name shop-web-1"),
+    (site(hostname="api"), "the hostname api"),
     (replace(site(), services=(replace(site().services[0], name="shop_web"),)), "the name shop_web"),
     (site(cap_add=("NET_ADMIN",)), "NET_ADMIN"),
     (site(mac_address="02:00:00:00:00:01"), "MAC address"),
@@ -213,6 +216,36 @@ def test_no_compose_file_reaches_production():
     one_off = to_json(Spec("shop-pr-1", (Service("job", "img", pin=ONE, ports=(Port(80, host=443),)),)))
     assert "fixed port" in scene.refusal("run", app="shop-pr-1", service="job", spec=one_off)
     assert scene.production() == before
+
+
+def test_production_keeps_its_domain_while_it_has_no_container():
+    scene = Scene()
+    cluster, later, homeless = scene.cluster, "later.preview.example.com", "homeless.preview.example.com"
+    cluster.deploy(scene.first, site("blog", homeless, constraints=(Constraint("node.hostname", True, "none"),)))
+    taken = []
+    for operation, arguments in (("stop", {}), ("start", {}), ("scale", {"services": {"web": 0}})):
+        cluster.answer(scene.first, operation, {"app": "shop", **arguments})
+        cluster.run(8.0)
+        taken.append(scene.refusal("deploy", spec=to_json(site(domain=TAKEN))))
+    taken.append(scene.refusal("deploy", spec=to_json(site(domain=homeless))))
+
+    scene.deploy(site(domain=later, replicas=0))
+    settled(cluster, site("wiki", later))
+    taken.append(scene.refusal("scale", app="shop-pr-1", services={"web": 1}))
+    assert all("another application has it" in message for message in taken)
+
+
+def test_no_plain_name_in_a_shared_network_leads_to_a_preview():
+    scene = Scene()
+    scene.deploy(site(aliases=(Alias("api"),)))
+    scene.cluster.run(3.0)
+    containers = {each.container.labels.deployment: each for each in scene.traffic.running()}
+    ids = map(scene.first.agent.here.enrolment.id_of, ("edge", "shop", "shop-pr-1"))
+    proxy, shop, preview = (containers[id] for id in ids)
+    for name in ("web", "web.proxy", "tasks.web", "web.1"):
+        assert proxy.reaches(name) == shop.addresses, name
+    assert proxy.reaches("api") == set()
+    assert proxy.reaches("shop-pr-1_web") == preview.reaches("web") == preview.reaches("api") == preview.addresses
 
 
 def test_a_key_uploads_the_image_of_a_new_preview():
@@ -269,6 +302,7 @@ def test_gary_0_17_gives_the_key_nothing_and_removes_no_volumes():
         with pytest.raises(CommandError, match="not authorized"):
             scene.signed(ops.DEPLOY, scope, {"spec": to_json(site(scope or "shop-pr-2"))})
     assert scene.run("status", app="shop-pr-1")["state"] == "whole", "an upgraded member answers"
+    assert "cannot check which domains" in scene.refusal("deploy", spec=to_json(site(replicas=2)))
     assert (
         "n0 runs Gary 0.17"
         in scene.cluster.command(scene.cluster.hosts[1], "purge", {"app": "shop-pr-1"}).error["error"]["message"]

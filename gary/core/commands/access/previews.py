@@ -83,9 +83,11 @@ def _shared_networks(spec: Spec, service: Service) -> set[str]:
 
 def _impersonation(service: Service, networks: Collection[str]) -> Iterator[str]:
     aliases = (alias.name for alias in service.aliases if not alias.network or alias.network in networks)
-    for name in (service.name, service.hostname, *aliases):
+    for name in (service.name, *aliases):
         if _QUALIFIED.search(name):
             yield f"the name {name}"
+    if service.hostname:  # The engine itself resolves it for the neighbors on its host.
+        yield f"the hostname {service.hostname}"
     if service.domainname:
         yield f"the domainname {service.domainname}"
     if service.mac_address:

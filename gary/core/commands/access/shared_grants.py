@@ -5,26 +5,30 @@ What a spec proves is not enough. A rollback brings back an admin's proofs, and 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from gary.core.commands.access.confinement import added_domains, added_shared, describe_shared
+from gary.core.commands.access.previews import owner_of
 from gary.core.commands.command import Command
 from gary.core.commands.deployment_lookup import held
 from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.peers import ask_each
 from gary.core.commands.preconditions import not_held
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.networks.addresses import APPLICATION_ID_LENGTH
+from gary.core.volumes.data_users import SALT_SIZE_BYTES
+from gary.core.volumes.path_search import salted_hash
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.roles import Role
-from gary.model.versions import release_of
 from gary.protocol import operations as ops
 from gary.spec import Spec
-from gary.spec.domains import PROXY_NETWORK, domains_in
+from gary.spec.domains import domains_in
 from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
-    from gary.protocol.replies.access import CheckGrantReply
+    from gary.protocol.replies.access import CheckGrantReply, SearchDomainsReply
 
 ASKED_MAX = 3
 ANSWER_WAIT_S = 3.0
@@ -38,8 +42,8 @@ async def check_added(here: CommandedNode, command: Command, deployment: Deploym
     state, key = State() if deployment is None else deployment.state, command.operator
     if here.key_access.has_role(key, Role.DEPLOY):
         return
-    if command.is_confined and (domains := added_domains(state.spec, spec)):
-        await _check_domains(here, key, spec.name, domains)
+    if command.is_confined and owner_of(here, command, state, spec.name):
+        await _check_domains(here, state.spec, spec)
     for name in added_shared(state.spec, spec):
         reply = await _ask(here, name, key)
         if reply.get("has_lost") is True or (command.is_confined and reply.get("may_use") is not True):
@@ -51,23 +55,44 @@ async def check_added(here: CommandedNode, command: Command, deployment: Deploym
         raise CommandError(ErrorCode.CONFLICT, message, "nothing was changed; try again")
 
 
-async def _check_domains(here: CommandedNode, key: bytes, name: str, domains: list[str]) -> None:
-    """The pattern of a preview's domains may also fit those of other applications."""
-    reply = await _ask(here, PROXY_NETWORK, key, domains)
-    if not isinstance(users := reply.get("users"), dict):
-        message = f"cannot check who has the domain {domains[0]}: no node with Gary 0.18 stores the proxy's network"
-        raise CommandError(ErrorCode.REFUSED, message, "ask an admin to run 'gary https', or to finish the upgrade")
-    id = here.enrolment.id_of(name)
-    for domain in (each for each in domains if not all(map(id.startswith, users.get(each, ())))):
-        raise CommandError(ErrorCode.NAME_TAKEN, f"cannot use the domain {domain}: another application has it")
+async def _check_domains(here: CommandedNode, old: Spec | None, spec: Spec) -> None:
+    """The pattern of a preview's domains may also fit those of other applications, whether they run or not.
+
+    A node with Gary 0.17 does not answer. That is a refusal too, because it would publish the preview's plain names.
+    """
+    running = replace(spec, services=tuple(service for service in spec.services if service.replicas))
+    domains, salt = sorted({*added_domains(old, spec), *added_domains(None, running)}), here.random_hex(SALT_SIZE_BYTES)
+    if not (domains or running.services):
+        return
+    sought = {salted_hash(salt, domain): domain for domain in domains}
+    own = salted_hash(salt, here.enrolment.id_of(spec.name)[:APPLICATION_ID_LENGTH])
+    arguments = {"salt": salt, "except": own, "digests": list(sought)}
+    replies = await ask_each(here, sorted(here.cluster.alive), ops.SEARCH_DOMAINS, arguments, ANSWER_WAIT_S)
+    for node, reply in sorted(replies.items()):
+        if isinstance(reply, CommandError) or not isinstance(taken := reply.get("taken"), list):
+            message = f"cannot check which domains are in use: {here.cluster.display_name(node)} has not answered"
+            raise CommandError(ErrorCode.CONFLICT, message, "try again; all nodes need Gary 0.18")
+        for domain in (domain for digest, domain in sought.items() if digest in taken):
+            raise CommandError(ErrorCode.NAME_TAKEN, f"cannot use the domain {domain}: another application has it")
 
 
-async def _ask(here: CommandedNode, name: str, key: bytes, domains: Sequence[str] = ()) -> CheckGrantReply:
+async def answer_search(here: CommandedNode, command: Command) -> SearchDomainsReply:
+    """Reply with the hashes of other applications' domains. A network knows them also while their nodes are down."""
+    salt, used = command["salt"], set[tuple[str, str]]()
+    for id, state in ((id, each.state) for id, each in here.deployments.items()):
+        used |= {(id[:APPLICATION_ID_LENGTH], name) for name in (added_domains(None, state.spec) if state.spec else ())}
+        for guest in (each for each in state.guests if not state.is_gone(each.node)):
+            labels = guest.routing.labels + guest.routing.service_labels if guest.routing else ()
+            used |= {(guest.application_id, name) for name in domains_in(labels)}
+    digests = {salted_hash(salt, name) for user, name in used if salted_hash(salt, user) != command["except"]}
+    return {"taken": sorted(digests.intersection(command["digests"]))}
+
+
+async def _ask(here: CommandedNode, name: str, key: bytes) -> CheckGrantReply:
     """Return the reply of a node that stores the secret or network ``name``. Nobody may use a missing one."""
     id = here.enrolment.id_of(name)
     holders = [here.node] if held(here, id) else list(here.cluster.responsible(id))
-    holders.sort(key=lambda node: release_of(getattr(here.cluster.profile(node), "version", "")), reverse=True)
-    cause, arguments = "no node that stores it is up", {"id": id, "key": key.hex(), "domains": list(domains)}
+    cause, arguments = "no node that stores it is up", {"id": id, "key": key.hex()}
     for node in [node for node in holders if node in here.cluster.alive][:ASKED_MAX]:
         try:
             return await here.tasks.call(node, ops.CHECK_GRANT, arguments, ANSWER_WAIT_S)
@@ -85,10 +110,5 @@ async def answer(here: CommandedNode, command: Command) -> CheckGrantReply:
     state, keys = deployment.state, here.key_access
     granted = (*(key for _, key in state.grants), *keys.all_cluster_deployers())
     key = next((key for key in (*granted, *here.standing.ledger.operators) if key.hex() == command["key"]), None)
-    may_use, users = key is not None and keys.may_deploy(key, state), dict[str, set[str]]()
-    for guest in state.guests if may_use else ():
-        domains = domains_in(guest.routing.labels + guest.routing.service_labels) if guest.routing else set()
-        for domain in domains.intersection(command["domains"] or ()):
-            users.setdefault(domain, set()).add(guest.application_id)
-    by_domain = {domain: sorted(ids) for domain, ids in sorted(users.items())}
-    return {"may_use": may_use, "has_lost": key in granted and not may_use, "users": by_domain}
+    may_use = key is not None and keys.may_deploy(key, state)
+    return {"may_use": may_use, "has_lost": key in granted and not may_use}
