@@ -70,6 +70,32 @@ def test_a_drill_from_before_a_migration_has_none_of_its_writes_and_does_not_rep
     assert raised.value.code is ErrorCode.NOT_FOUND
 
 
+@pytest.mark.parametrize("exit_code", [0, 1])
+def test_a_new_job_that_mounts_the_volume_leaves_the_history_and_marks_it(exit_code: int) -> None:
+    it = Past(shop(WITH_HISTORY))
+    for host in it.cluster.hosts:
+        host.engine.behave("job", Behaviour(ends_after_s=3.0, exit_code=exit_code))
+    before = [row["id"] for row in it.marked("id")]
+    job = replace(MIGRATION, mounts=DB.mounts, replicate=WITH_HISTORY.replicate, partition=DB.partition)
+    it.starts.clear()
+    it.cluster.deploy(it.home, shop(WITH_HISTORY, job))
+    it.cluster.run(10.0)
+    assert len(before) > 3
+    assert set(before) <= {row["id"] for row in it.marked("id")}
+    assert [slot for slot, _ in it.starts] == ["migrate/1"]
+    (row,) = it.marked("before_jobs")
+    assert (row["before_jobs"], row["id"] in before[:2]) == (["migrate"], True)
+    assert it.drill(row["id"])["generation"] == 1
+
+    it.cluster.run(30.0)
+    assert it.marked("before_jobs")[0]["id"] == row["id"]
+    written, _ = live_data(it.home), it.starts.clear()
+    it.cluster.answer(it.home, "rollback", {"app": "shop"})
+    it.cluster.run(10.0)
+    assert it.first_start()[: len(written) - 1] == written[:-1]
+    assert last_write_s(it.first_start()) >= last_write_s(written)
+
+
 def test_a_drill_from_before_an_update_runs_the_old_version_until_that_is_no_longer_kept() -> None:
     it = Past(shop(WITH_HISTORY), hosts=1)
     settled(it.cluster, shop(replace(WITH_HISTORY, image="db:2")))

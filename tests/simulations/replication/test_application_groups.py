@@ -205,6 +205,30 @@ def test_a_new_service_joins_without_a_restart_and_leaves_with_its_data(mounts: 
     it.check(db=3, app=3)
 
 
+def test_a_new_writer_of_the_same_data_joins_without_a_restart_and_the_data_outlasts_a_removal() -> None:
+    it, job = Shop(), replace(MIGRATION, mounts=DB.mounts, partition=DB.partition, replicate=OFTEN)
+    it.run(DB)
+    assert "restart" not in it.plan(DB, job)
+    it.run(DB, job)
+    assert it.found == {"db": [0], job.name: [1]}
+    it.lose_home()
+    it.ask("remove")
+    it.cluster.run(20.0)
+    it.run(DB, job)
+    assert sorted(it.found["db"] + it.found[job.name]) == list(range(len(it.found["db"] + it.found[job.name])))
+    assert it.safely.violations == []
+
+
+def test_a_new_writer_of_the_same_data_gets_the_group_that_the_file_names() -> None:
+    it, db = Shop(), replace(DB, group="main")
+    job = replace(MIGRATION, mounts=DB.mounts, partition=DB.partition, replicate=OFTEN)
+    it.run(db)
+    assert "restart" not in it.plan(db, job)
+    it.run(db, job)
+    assert "restart" not in it.plan(db, job)
+    assert it.found == {"db": [0], job.name: [1]}
+
+
 def test_a_service_that_would_restart_the_database_stays_apart() -> None:
     it = Shop()
     it.run(DB, replace(WEB, replicate=None, partition=Partition.HOLD))

@@ -98,7 +98,8 @@ def _with_earlier_groups(spec: Spec, recorded: Mapping[str, str]) -> Spec:
 def _recorded(state: State, spec: Spec, named: Collection[str]) -> dict[str, str]:
     """Return the groups that earlier deploys have decided, for the services whose group the file does not name.
 
-    A group that loses the service after which it is named takes the name of another member.
+    A group that loses the service after which it is named takes the name of another member. A new writer of a group's
+    data gets that group's name, so that the group keeps its ID and its snapshots.
     """
     before = {name: service for name, service in state.services.items() if service.replicate}
     staying = before.keys() & {service.name for service in _writers(spec.services) if service.name not in named}
@@ -108,7 +109,10 @@ def _recorded(state: State, spec: Spec, named: Collection[str]) -> dict[str, str
             group = before[name].group
             if group in before.keys() - staying:
                 group = min(staying & state.data.sharing[name])
-            recorded |= {other: group for other in _names(unit) if other == name or other not in before}
+            recorded |= {name: group} | {other: group or name for other in _names(unit) if other not in before}
+        for group in sorted({each.group for each in _writers(unit) if each.group and each.name in before}):
+            unnamed = (each.name for each in _writers(unit) if not each.group)
+            recorded |= {name: group for name in unnamed if name not in before or before[name].group == group}
     return recorded
 
 
