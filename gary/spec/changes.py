@@ -139,6 +139,7 @@ def _entries(value: Spec | Service) -> dict[str, Any]:
         "edition",
         "new_directories",
         "restore",
+        "copy_of",
         "is_confined",
         "approved_volumes",
     )
@@ -285,6 +286,8 @@ def _difference(field: str, old: Any, new: Any) -> str:
         return _pin_difference(old, new)
     if field in ("environment", "labels", "log_options", "service_labels", "sysctls", "settings"):
         return f"{title} {_names_difference(dict(old), dict(new))}"
+    if field == "log_driver":  # One driver is named "none".
+        return f"{title} {old or 'default'} -> {new or 'default'}"
     if field == "resources":
         return _resources_difference(old, new)
     if isinstance(old, tuple):

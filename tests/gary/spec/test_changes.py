@@ -94,7 +94,7 @@ def test_network_changes_are_described_with_their_settings() -> None:
         ({"hostname": "a", "domainname": "b"}, Action.REPLACE, "host name none -> a; domain name none -> b"),
         ({"extra_hosts": ("old:10.0.0.9",)}, Action.REPLACE, "extra hosts +old:10.0.0.9"),
         ({"dns": ("9.9.9.9",)}, Action.REPLACE, "DNS servers +9.9.9.9"),
-        ({"log_driver": "local"}, Action.REPLACE, "log driver none -> local"),
+        ({"log_driver": "local"}, Action.REPLACE, "log driver default -> local"),
         ({"log_options": (("tag", "s3cret"),)}, Action.REPLACE, "log options +tag"),
         ({"service_labels": (("team", "blue"),)}, Action.UPDATE, "service labels +team"),
         ({"ulimits": (Ulimit("nofile", 5, -1),)}, Action.REPLACE, "ulimits +nofile=5:-1"),

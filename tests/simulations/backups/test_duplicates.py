@@ -88,6 +88,11 @@ def test_a_deploy_cannot_turn_a_duplicate_to_the_data_of_its_original(mount):
     assert "the live data of shop" in it.refusal("deploy", spec=to_json(Spec(NAME, (db,))))
     it.deploy(replace(db, mounts=it.held(NAME)[1].services["db"].mounts))
     assert it.starts[-1][1][: len(it.saved)] == it.saved
+    assert "the live data of shop" in it.refusal("deploy", spec=to_json(Spec(NAME, (db,))))
+    own, reader = it.held(NAME)[1].services["db"], replace(WEB, mounts=(replace(mount, read_only=True),))
+    it.deploy(own, reader)
+    writer = replace(reader, mounts=(mount,))
+    assert "the live data of shop" in it.refusal("deploy", spec=to_json(Spec(NAME, (own, writer))))
 
 
 @pytest.mark.soak

@@ -34,28 +34,30 @@ _OWN_COPY = "if each host has its own on purpose, list it in x-gary.same_everywh
 async def search_users(here: CommandedNode, state: State, spec: Spec, hosts: Hosts) -> OtherUsers:
     """Ask who else uses the data of ``spec``. What the application already writes is on one of its members."""
     id, before = here.enrolment.id_of(spec.name), named_data(state.spec)
+    original = state.original or (state.spec.copy_of if state.spec else "")
     sought = {
         name: old is None or not old.is_lasting or data.is_replicated > old.is_replicated
         for name, data in named_data(spec).items()
         if (old := before.get(name)) is None
         or data.is_replicated > old.is_replicated
+        or (original and data.writers and not old.writers)
         or (data.is_explicit and data.may_be_borrowed and not loan_of(state, data))
     }
     nodes = here.cluster.alive if any(sought.values()) else state.holders
     uses = await find_users(here, id, list(sought), nodes)
-    if state.original:
-        _check_apart_from_original(state, spec, uses, here.enrolment.id_of(state.original))
+    if original:
+        _check_apart_from_original(state, spec, uses, original, here.enrolment.id_of(original))
     retained = {*here.cluster.owners(id), *(home.node or here.node for home in here.retained_data.of(id))}
     return OtherUsers(id, state, hosts, uses, retained, next_clock(here.clock.wall_s(), state.clock))
 
 
 def _check_apart_from_original(
-    state: State, spec: Spec, uses: Mapping[str, Sequence[DataUse]], original: DeploymentId
+    state: State, spec: Spec, uses: Mapping[str, Sequence[DataUse]], original: str, id: DeploymentId
 ) -> None:
     """The original's file may name a path or a volume of which its duplicate has got a copy."""
     for name, data in named_data(with_sources(spec, former_sources(state, spec), state.spec)).items():
-        if data.writers and any(use.writes and use.deployment == original for use in uses.get(name, ())):
-            message = f"cannot deploy {spec.name}: it would write to {name}, the live data of {state.original}"
+        if data.writers and any(use.writes and use.deployment == id for use in uses.get(name, ())):
+            message = f"cannot deploy {spec.name}: it would write to {name}, the live data of {original}"
             hint = f"mount its restored data instead, which is in {listed(sorted(named_data(state.spec)))}"
             raise CommandError(ErrorCode.CONFLICT, message, hint)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -15,6 +16,7 @@ from gary.core.deployments.documents.state import State
 from gary.model.errors import CommandError, ErrorCode
 from gary.spec import Spec, SpecError
 from gary.spec.pinning import with_pins_of
+from gary.spec.repositories import lender_of
 from gary.spec.revisions import with_versions_of
 
 if TYPE_CHECKING:
@@ -25,7 +27,8 @@ DIGESTS = "the image digests"
 
 
 def with_carried_over(here: CommandedNode, state: State, spec: Spec) -> Spec:
-    """Return ``spec`` with the secret versions, image digests and restart labels of earlier deploys."""
+    """Return ``spec`` with the secret versions, image digests, restart labels and original of earlier deploys."""
+    spec = replace(spec, copy_of=lender_of(spec.backup) or (state.spec.copy_of if state.spec else ""))
     latest_first = [
         state.specs[generation]
         for generation in sorted(state.specs, key=lambda generation: generation.order, reverse=True)
