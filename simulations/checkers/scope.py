@@ -10,6 +10,7 @@ import msgpack
 
 from gary.core.io.effects import Effect, Notify, Reply
 from gary.core.messaging.messages import Invitation, Response, Snapshot, Sync
+from gary.core.storage.stored_records import read_homes
 from gary.model.identity import DeploymentId
 from gary.spec import Spec
 from gary.storage.base import AppendChanges, DropDocument, PutRecord, PutSnapshot, Table, Write
@@ -103,8 +104,21 @@ class Scope(Checker):
                 case PutRecord(Table.DEPLOYMENT, id) if host.agent is not None and id in host.agent.deployments:
                     self._check_stored(cluster, host, id)  # A deploy that waits for other members' upgrades.
                 case _:
-                    for word in self._canaries.found_in(_bytes_of(write)):
+                    for word in self._canaries.found_in(self._searched_part(host, write)):
                         self.found(cluster, f"{host.name} stored {word!r} on disk outside a deployment's document")
+
+    def _searched_part(self, host: Host, write: Write) -> bytes:
+        """Return ``write`` as bytes, without the volumes and host paths that a former member remembers (rule 11).
+
+        The user chose their names, and they often contain that of the application, as ``/srv/photos/uploads`` does.
+        """
+        if not isinstance(write, PutRecord):
+            return repr(write).encode()
+        value = write.value
+        for id in read_homes({write.key: value}):
+            if host.agent is not None and self._disk_log.named.get(id, set()) & {*host.agent.here.enrolment.nodes}:
+                value = msgpack.packb([[*home[:4], *home[5:]] for home in msgpack.unpackb(value)])
+        return b" ".join((write.key.encode(), value))
 
     def _names_removed_data(self, host: Host, frame: bytes, word: bytes) -> bool:
         """Whether ``word`` is a removed application's name, and ``frame`` answers a deploy's search for such data."""
@@ -167,10 +181,6 @@ class Scope(Checker):
                     cluster,
                     f"{output} of {host.name} reveals {word!r}, although the node is not a member of that deployment",
                 )
-
-
-def _bytes_of(write: Write) -> bytes:
-    return b" ".join((write.key.encode(), write.value)) if isinstance(write, PutRecord) else repr(write).encode()
 
 
 def _text_of(specs: Collection[Spec]) -> bytes:

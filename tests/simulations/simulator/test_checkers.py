@@ -14,6 +14,7 @@ from gary.core.deployments.scheduling import assignment
 from gary.core.deployments.volumes.volume_locations import MoveOrder
 from gary.core.io.effects import Effect, Event, Notify, Persist, Reply, StartContainer, StopContainer
 from gary.core.messaging.messages import Snapshot, encode
+from gary.core.storage.stored_records import put_homes
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import Slot
 from gary.runtime.base import Health, StartRequest
@@ -172,6 +173,26 @@ def test_safety_detects_document_data_stored_outside_a_document() -> None:
     assert "outside a deployment's document" in safety.pop()
     settled(cluster, app(1, name=f"{CANARY}-app"))
     assert safety.violations == []
+
+
+def test_only_a_former_member_may_remember_a_path_that_contains_the_name_of_the_application() -> None:
+    """A fault of the checker: it reported the record of where a removed application has left its data."""
+    cluster, safety, path = cluster_of(4, 1), Safely(CANARY.encode()), f"/srv/{CANARY}/uploads"
+    cluster.watch(safety)
+    uploads = Mount(MountType.BIND, path, "/data", beside="uploads")
+    settled(cluster, app(1, name=CANARY, resilience=2, mounts=(uploads,), partition=Partition.HOLD))
+    member = next(host for host in cluster.hosts if host.agent and host.agent.deployments)
+    outsider = next(host for host in cluster.hosts if host.agent and not host.agent.deployments)
+    (id,) = member.agent.deployments
+    cluster.answer(member, "remove", {"app": CANARY})
+    assert cluster.run_until(lambda: not any(host.agent.deployments for host in cluster.hosts), 30.0)
+    cluster.run(1.0)
+    assert path.encode() in member.storage.record(Table.DEPLOYMENT, f"homes/{id}")
+    assert safety.violations == []
+
+    for host, hostname in ((outsider, ""), (member, f"{CANARY}-web-1")):
+        safety.wrote(cluster, host, [put_homes(id, [("", "web/1", 0, 1, (path,), "n0", hostname, False, "", "")])])
+        assert safety.pop() == f"{host.name} stored {CANARY.encode()!r} on disk outside a deployment's document"
 
 
 def test_safety_detects_a_leak_to_a_member_of_another_deployment() -> None:
