@@ -63,3 +63,27 @@ def test_an_exit_that_the_engine_has_not_reported_yet_does_not_let_the_update_co
     cluster.act(host, lambda agent, now: agent.programs_exited("docker", [container.id], now))
     cluster.run(5.0)
     assert old_containers(cluster, before) == (3 if order is Order.START_FIRST else 2)
+
+
+@pytest.mark.parametrize("leaves_by", ["drain", "partition"])
+def test_a_healthy_replica_stays_when_the_new_version_fails_on_the_host_that_takes_it_over(leaves_by):
+    """A fault of Gary: it took the other host's failure for this one's turn, although the update had paused."""
+    cluster = settled(cluster_of(4, 1), app(2, image="good"))
+    (first,), (second,) = ([h for h in cluster.hosts if h.name in cluster.running()[s]] for s in ("web/1", "web/2"))
+    before = cluster.started()
+    for host in cluster.hosts:
+        host.engine.behave("bad", Behaviour(ends_after_s=0.3))
+    cluster.deploy(first, app(2, image="bad"))
+    cluster.run(5.0)
+    if leaves_by == "drain":
+        cluster.post(second, "drain", {})
+    else:
+        cluster.partition([second], [host for host in cluster.hosts if host is not second])
+    (deployment,) = first.agent.deployments.values()
+    assert cluster.run_until(lambda: any(each.slot == "web/2" for each in deployment.state.updates.failed), 30.0)
+    cluster.heal()
+    cluster.run(20.0)
+    assert old_containers(cluster, before) == 1
+
+    cluster.deploy(first, app(2, image="fixed"))
+    assert cluster.run_until(lambda: not old_containers(cluster, before) and is_whole(cluster, first), 60.0)

@@ -23,6 +23,7 @@ from gary.core.deployments.scheduling.faulty_hosts import cannot_update
 from gary.core.deployments.scheduling.placement import refusal, requirement
 from gary.core.deployments.scheduling.view_cache import cached_per_view
 from gary.core.deployments.updates.choose_settings import parallelism, plan
+from gary.core.deployments.updates.update_records import UpdateStage
 from gary.core.deployments.updates.update_verdict import failed_updates, is_halted, is_watched
 from gary.core.host.resources import AvailableResources
 from gary.model.identity import Slot, service_of
@@ -115,13 +116,15 @@ def waits_for(state: State, view: ClusterView, own: Promise) -> tuple[Slot, ...]
     the later slots that were updated meanwhile and have not been healthy yet.
 
     Slots whose update has failed are skipped while the service tolerates that many failures. Otherwise all other slots
-    wait. No slot waits if a hook needs all of them stopped.
+    wait. Only a node on which the update has failed may retry it out of turn: another one may still have the slot's
+    healthy old container. No slot waits if a hook needs all of them stopped.
     """
     service = state.service(own.slot)
     if service is None or state.versions.is_current(own) or own.state is not PromiseState.HEALTHY:
         return ()
     progress = _progress(state, view, service.name)
-    if parallelism(state, service) == 0 or own.slot in progress.failed or blocks_hook(state, view, service):
+    is_retry = own.slot in progress.failed and _has_failed_here(state, own)
+    if parallelism(state, service) == 0 or is_retry or blocks_hook(state, view, service):
         return ()
     if progress.is_halted:
         return progress.failed
@@ -129,6 +132,11 @@ def waits_for(state: State, view: ClusterView, own: Promise) -> tuple[Slot, ...]
     pending = progress.waiting[:waiting] + progress.started[started:]
     limit = max(1, parallelism(state, service) - unassigned)
     return pending if len(pending) >= limit else ()
+
+
+def _has_failed_here(state: State, own: Promise) -> bool:
+    status = state.updates.status_of(own.node, own.slot)
+    return status is not None and status.stage is UpdateStage.FAILED and status.generation == state.effective
 
 
 def delay_s(state: State, view: ClusterView, own: Promise) -> float:
