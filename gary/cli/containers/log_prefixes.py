@@ -21,7 +21,7 @@ class Prefixes:
         self._labels: dict[str, str] = {}
         self._printers: dict[str, Callable[[str], None]] = {}
 
-    def print(self, slot: str, line: str) -> None:
+    def show(self, slot: str, line: str) -> None:
         if slot not in self._labels:
             self._labels[slot] = displayed(slot)
             width = max(map(len, self._labels.values()))

@@ -126,7 +126,7 @@ class _Printer:
         if self.as_json:
             print_json(item)
             return
-        self._prefixes.print(slot, f"{item['timestamp']} {text}" if "timestamp" in item else text)
+        self._prefixes.show(slot, f"{item['timestamp']} {text}" if "timestamp" in item else text)
 
 
 def _print_current(items: Iterator["LogsItem"], printer: _Printer) -> list[str]:

@@ -520,7 +520,7 @@ def test_each_slot_keeps_its_own_log_prefix_colour(capsys, monkeypatch) -> None:
     monkeypatch.delenv("NO_COLOR", raising=False)
     prefixes = Prefixes()
     for slot in ("web/1", "web/10", "web/1"):
-        prefixes.print(slot, "a")
+        prefixes.show(slot, "a")
     shown = capsys.readouterr().out.replace("\x1b[0m", "").splitlines()
     assert shown == ["\x1b[36mweb/1 | a", "\x1b[33mweb/10 | a", "\x1b[36mweb/1  | a"]
 

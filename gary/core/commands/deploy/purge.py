@@ -133,7 +133,7 @@ def _kept(state: State, name: str, reports: Mapping[NodeId, OwnDataReply]) -> di
     replicated.difference_update(*(each["exported"] for each in reports.values()))  # Only the home knows that.
     if foreign := sorted(volume for volume in replicated if volume in kept or not is_own(volume, name)):
         message = f"cannot remove the volumes of {name}: its replicated storage also has {listed(foreign)}"
-        steps = "; ".join(shell_command(each, name) for each in ("gary remove {}", "gary export-data {}"))
+        steps = f"{shell_command('gary remove {}', name)}; {shell_command('gary export-data {}', name)}"
         raise CommandError(ErrorCode.REFUSED, message, f"to put that data back in its place first, run: {steps}")
     return kept
 
