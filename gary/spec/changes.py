@@ -139,7 +139,6 @@ def _entries(value: Spec | Service) -> dict[str, Any]:
         "edition",
         "new_directories",
         "restore",
-        "copy_of",
         "is_confined",
         "approved_volumes",
     )

@@ -522,7 +522,6 @@ class Spec:
       defaults.
     - ``value``: the value of an external secret; see ``gary.spec.external``.
     - ``restore``: set by ``gary restore``, and dropped by the first deploy after it has finished.
-    - ``copy_of``: the application whose backup was restored under this name. Every deploy keeps it.
     """
 
     name: str
@@ -534,7 +533,6 @@ class Spec:
     new_directories: tuple[NewDirectory, ...] = ()
     backup: Backup | None = None
     restore: Restore | None = None
-    copy_of: str = ""
 
     @property
     def is_network(self) -> bool:

@@ -15,11 +15,14 @@ from typing import Final
 from gary.spec.backups import Backup
 from gary.spec.files import File, FileKind, Payload
 from gary.spec.limits import INLINE_BYTES_MAX
+from gary.spec.model import Spec
 
 PASSWORD: Final = "RESTIC_PASSWORD"
 SSH_KEY: Final = "SSH_PRIVATE_KEY"
 SSH_HOSTS: Final = "SSH_KNOWN_HOSTS"
 CERTIFICATE: Final = "CA_CERTIFICATE"
+COPY_OF: Final = "gary.copy-of"
+"""The service label that names the original of a duplicate after a deploy has dropped its ``lent`` settings."""
 _LENT: Final = "gary.backup-of."
 """Begins the name of the secret in ``lent`` settings. The name of the original follows."""
 
@@ -110,6 +113,12 @@ def lent(backup: Backup, original: str) -> Backup:
 def lender_of(backup: Backup | None) -> str:
     """Return the application that has ``lent`` these settings, or an empty string."""
     return backup.secret.name.removeprefix(_LENT) if backup and backup.secret.name.startswith(_LENT) else ""
+
+
+def original_of(spec: Spec | None) -> str:
+    """Return the application of which ``spec`` is, or once was, a duplicate. Empty if there is none."""
+    labels = dict(label for service in (spec.services if spec else ()) for label in service.service_labels)
+    return lender_of(spec.backup if spec else None) or labels.get(COPY_OF, "")
 
 
 def repository(address: str, secret: bytes) -> Repository:

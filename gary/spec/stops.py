@@ -13,6 +13,7 @@ from typing import Final
 
 from gary.spec import restarts
 from gary.spec.model import Mode, Service, Spec, SpecError
+from gary.spec.repositories import COPY_OF
 
 LABEL: Final = "gary.stopped"
 _UNLESS_STOPPED: Final = "gary.unless-stopped"
@@ -49,7 +50,7 @@ def started(spec: Spec, names: Collection[str], stopped_by_hand: Collection[str]
 
     def start(service: Service) -> Service:
         is_marked = service.name in stopped_by_hand
-        return as_started(_with_label(service, _STARTED, str(clock)) if is_marked else service)
+        return as_started(with_label(service, _STARTED, str(clock)) if is_marked else service)
 
     needed = with_needed(spec, names)
     return replace(spec, services=tuple(start(each) if each.name in needed else each for each in spec.services))
@@ -80,16 +81,16 @@ def is_unless_stopped(service: Service) -> bool:
 
 
 def as_unless_stopped(service: Service) -> Service:
-    return _with_label(service, _UNLESS_STOPPED, "true")
+    return with_label(service, _UNLESS_STOPPED, "true")
 
 
 def shown_labels(service: Service) -> tuple[tuple[str, str], ...]:
-    """Return the service labels without those about restarts and stops by hand."""
-    hidden = (_UNLESS_STOPPED, _STARTED, restarts.LABEL)
+    """Return the service labels without those about restarts and stops by hand, and a duplicate's original."""
+    hidden = (_UNLESS_STOPPED, _STARTED, restarts.LABEL, COPY_OF)
     return tuple(label for label in service.service_labels if label[0] not in hidden)
 
 
-def _with_label(service: Service, name: str, value: str) -> Service:
+def with_label(service: Service, name: str, value: str) -> Service:
     return replace(service, service_labels=tuple(sorted({**dict(service.service_labels), name: value}.items())))
 
 
@@ -100,4 +101,4 @@ def _as_stopped(service: Service) -> Service:
     if is_stopped(service):
         return service
     count = "global" if service.mode is Mode.GLOBAL else str(service.replicas)
-    return replace(_with_label(service, LABEL, count), mode=Mode.REPLICATED, replicas=0)
+    return replace(with_label(service, LABEL, count), mode=Mode.REPLICATED, replicas=0)

@@ -95,7 +95,6 @@ _SPEC = Record(
         "new_directories": list_of(_NEW_DIRECTORY),
         "backup": BACKUP,
         "restore": RESTORE,
-        "copy_of": NAME,
     },
     required=("name", "services"),
 )

@@ -23,7 +23,7 @@ def _roles(deploy: str, admin: str = "") -> Mapping[str, Role]:
 
 
 FIELD_ROLES: Final[Mapping[type, Mapping[str, Role]]] = {
-    model.Spec: _roles("name services resilience networks value new_directories copy_of", "unread backup restore"),
+    model.Spec: _roles("name services resilience networks value new_directories", admin="unread backup restore"),
     model.Service: _roles(
         """name image pin edition pull_policy platform command entrypoint environment labels service_labels user
         working_dir group_add init tty stdin_open read_only post_start pre_stop files mounts shm_size_bytes
