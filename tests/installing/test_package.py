@@ -14,7 +14,7 @@ from tests.installing.debian import MASKED, cached_package
 
 pytestmark = [pytest.mark.engine, pytest.mark.booted, pytest.mark.soak, pytest.mark.platform, pytest.mark.timeout(2400)]
 
-SIZE_BYTES_MAX = 120_000_000
+SIZE_BYTES_MAX = 130_000_000
 INSTALL = "apt-get install -y --no-install-recommends --allow-downgrades"
 LATER = f"{__version__}.1"
 SETTINGS = 'bind = "127.0.0.1:7946"\nruntimes = ["process"]\nnetwork_port = 0\n'

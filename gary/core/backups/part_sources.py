@@ -8,9 +8,9 @@ from typing import Protocol
 
 from gary.core.backups.catalog import complete_backups, decode_manifest, path_of
 from gary.core.backups.job import Job
-from gary.core.backups.planning import data_of
 from gary.core.deployments.backups.restores import restore_of
 from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.volumes.mount_places import data_of
 from gary.core.io.backup_requests import Access, ListSnapshots, ReadManifest, RestoreData
 from gary.core.tasks import TaskFailed
 from gary.spec import Backup, BackupPart

@@ -14,6 +14,7 @@ from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.volumes.data_mounts import data_mounts, uses_mount
 from gary.core.deployments.volumes.data_places import data_on, stored_data
 from gary.core.deployments.volumes.home_nodes import home_of
+from gary.core.deployments.volumes.mount_places import data_of
 from gary.core.io.backup_requests import Reading
 from gary.core.tasks import TaskFailed
 from gary.model.identity import NodeId, Slot, rendezvous, service_of
@@ -137,13 +138,6 @@ def plan_parts(
         )
         planned.append(PlannedPart(part, found, reading, tuple(filter(state.wants, stopped)), snapshot))
     return planned
-
-
-def data_of(part: BackupPart) -> FoundData:
-    """Return the volume or path that a restore of ``part`` creates."""
-    mount = DataMount(DataKind(part.kind), part.name, part.slots[0])
-    volume = part.name if mount.kind is DataKind.VOLUME else ""
-    return FoundData(mount, volume, part.size_bytes, part.files, part.is_file, part.owner_offset)
 
 
 def replaceable_data(state: State, node: NodeId, parts: Sequence[BackupPart]) -> frozenset[DataMount]:

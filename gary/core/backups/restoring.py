@@ -12,7 +12,7 @@ from gary.core.backups.dumps import REPEAT_DELAYS_S, confidential_values, load_c
 from gary.core.backups.job import Job
 from gary.core.backups.node_interface import STOP_POLL_S, BackupNode
 from gary.core.backups.part_sources import PartSource
-from gary.core.backups.planning import data_of, method_of, replaceable_data
+from gary.core.backups.planning import method_of, replaceable_data
 from gary.core.backups.replicated_data import are_settled, groups_with, import_restored, make_lasting
 from gary.core.deployments.backups import restores
 from gary.core.deployments.backups.backup_records import REASON_LENGTH_MAX, KeptState, RestoreRecord
@@ -20,6 +20,7 @@ from gary.core.deployments.containers.reconciler import promised_container
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.volumes.data_places import data_on
+from gary.core.deployments.volumes.mount_places import data_of
 from gary.core.io.backup_requests import LoadDump
 from gary.core.io.data_requests import DataOwner, PrepareCopy, SwitchToCopy
 from gary.core.storage.write_queue import After

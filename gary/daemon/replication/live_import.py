@@ -19,7 +19,7 @@ from pathlib import Path
 from posixpath import normpath
 
 from gary.config import AgentConfig
-from gary.core.deployments.volumes.data_mounts import place_of
+from gary.core.deployments.volumes.mount_places import place_of
 from gary.core.io.data_requests import DataOwner, PrepareCopy
 from gary.core.io.snapshot_requests import ExportedData, anonymous_volumes_of
 from gary.daemon.volumes.data_host import DataHost

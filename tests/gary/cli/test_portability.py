@@ -28,8 +28,9 @@ LINUX_ATTRIBUTES = re.compile(
     r"SIGRT\w+|SIGPWR|sigtimedwait|sigwaitinfo|F_[GS]ETPIPE_SZ|CLOCK_BOOTTIME)"
 )
 """The attributes of the standard library that Python on macOS lacks."""
-ALLOWED = "socket.TCP_CORK"
-"""Code that the agent shares sets it on TCP sockets. The client has only Unix sockets."""
+ALLOWED = ("socket.TCP_CORK", "/proc/sys/kernel/random/boot_id")
+"""Code that the agent shares sets the first on TCP sockets, and the client has only Unix sockets. The second tells
+whether the client runs on one of the hosts; where it is missing, it does not."""
 
 
 def _file(module: str) -> Path | None:
@@ -88,7 +89,7 @@ def test_no_code_of_a_client_command_names_a_module_attribute_or_path_of_linux()
         "gary.transfer.images.upload",
         "gary.core.access.trust.envelope",
     } <= code.keys()
-    assert [(module, use) for module, nodes in code.items() for use in _linux_uses(nodes) if use != ALLOWED] == []
+    assert [(module, use) for module, nodes in code.items() for use in _linux_uses(nodes) if use not in ALLOWED] == []
 
 
 @pytest.mark.long

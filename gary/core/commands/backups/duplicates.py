@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from gary.core.backups.planning import data_of
 from gary.core.commands.drills.data.renaming import renamed_mount
+from gary.core.deployments.volumes.mount_places import data_of
 from gary.core.drills.isolation import Isolated, cut_off, left_out_services, with_own_networks
 from gary.core.drills.own_mounts import OwnMounts
 from gary.model.errors import CommandError, ErrorCode

@@ -22,7 +22,7 @@ from gary.core.commands.node_names import listed
 from gary.core.commands.preconditions import check_is_application
 from gary.core.commands.replication.survey import Survey, hosts_of, readers_of, survey_held, surveys_named
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.volumes.data_mounts import place_of
+from gary.core.deployments.volumes.mount_places import place_of
 from gary.core.io.saved_file_requests import OfferBackupFiles, OfferedFiles, OfferSnapshotFiles
 from gary.core.tasks import TaskFailed
 from gary.core.volumes.moves.node_interface import REQUEST_TIMEOUT_S

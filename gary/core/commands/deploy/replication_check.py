@@ -12,8 +12,9 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.replication.replicated_groups import replica_with_same_paths, replicated_slots
 from gary.core.deployments.scheduling.data_affinity import declares_data
 from gary.core.deployments.scheduling.placement import is_suitable
-from gary.core.deployments.volumes.data_mounts import OmittedMount, data_mounts, omitted_mounts, place_of, uncopied_data
+from gary.core.deployments.volumes.data_mounts import OmittedMount, data_mounts, omitted_mounts, uncopied_data
 from gary.core.deployments.volumes.home_nodes import slots_on_same_host
+from gary.core.deployments.volumes.mount_places import place_of
 from gary.core.host.resources import AvailableResources
 from gary.core.nodes.node_profile import Profile
 from gary.core.replication.failover.protocol import VOTERS_MIN

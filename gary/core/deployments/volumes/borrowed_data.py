@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.assignment import assignment_of
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.core.deployments.volumes.data_mounts import place_of
 from gary.core.deployments.volumes.home_nodes import home_of, slots_on_same_host
+from gary.core.deployments.volumes.mount_places import place_of
 from gary.core.deployments.volumes.volume_locations import Location, since_after
 from gary.model.identity import DeploymentId, NodeId, Slot, index_of, service_of
 from gary.spec import Mode, Mount, Service, Spec, has_home, sources

@@ -10,8 +10,8 @@ from dataclasses import dataclass
 
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.volumes.home_nodes import home_of, slots_on_same_host
+from gary.core.deployments.volumes.mount_places import place_of
 from gary.model.identity import NodeId, Slot, service_of, slot_order
-from gary.runtime.base import volume_name
 from gary.spec import Mode, Mount, MountType, Service, sources
 from gary.spec.host_data import host_path_of, is_network_volume, is_within, source_of, written_data
 from gary.volumes.base import DataKind, DataMount
@@ -147,12 +147,6 @@ def _writable(state: State, slots: Iterable[Slot]) -> Iterator[tuple[Slot, Servi
 
 def _writable_mounts(service: Service) -> Iterator[Mount]:
     return (mount for mount in service.mounts if not mount.read_only or mount.target in service.include_data)
-
-
-def place_of(application: str, mount: Mount) -> tuple[DataKind, str]:
-    """Return where a mount's data is on its host. The name is empty for an anonymous volume."""
-    path = host_path_of(mount)
-    return (DataKind.PATH, path) if path else (DataKind.VOLUME, volume_name(application, mount))
 
 
 def _reason_to_omit(service: Service, mount: Mount) -> str:

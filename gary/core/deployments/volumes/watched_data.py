@@ -14,8 +14,8 @@ from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.data_affinity import may_have_anonymous_data
 from gary.core.deployments.updates.choose_settings import is_job
-from gary.core.deployments.volumes.data_mounts import place_of
 from gary.core.deployments.volumes.data_places import has_any_data, is_abandoned, where
+from gary.core.deployments.volumes.mount_places import place_of
 from gary.model.identity import NodeId, Slot, is_one_off_name, service_of
 from gary.spec import Mount, Partition, Service, caches, has_home, sources
 from gary.spec.host_data import has_initial_contents, is_anonymous, is_within, source_of, written_data

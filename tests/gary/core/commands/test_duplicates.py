@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 
 from gary.core.commands.backups.duplicates import duplicate
-from gary.core.deployments.volumes.data_mounts import place_of
+from gary.core.deployments.volumes.mount_places import place_of
 from gary.core.host.host_policy import host_use
 from gary.model.errors import CommandError
 from gary.spec import Backup, BackupPart, MountType, Network, PartKind, Restore, Retention, Service, Spec

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.deployments.volumes.data_mounts import place_of
+from gary.core.deployments.volumes.mount_places import place_of
 from gary.core.drills.isolation import KEPT, LeftOut, isolate
 from gary.core.host.host_policy import host_use
 from gary.spec import Constraint, Mount, MountType, Network, Partition, Payload, Service, Spec, decode, encode

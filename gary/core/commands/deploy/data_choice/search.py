@@ -19,7 +19,7 @@ from gary.core.commands.volumes.mounts.existing_data import can_run, replicas_by
 from gary.core.commands.volumes.mounts.initial_contents import Hosts, MountPlan
 from gary.core.commands.volumes.mounts.path_search import SALT_SIZE_BYTES, PathSearchResult
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.volumes.data_mounts import place_of
+from gary.core.deployments.volumes.mount_places import place_of
 from gary.core.io.snapshot_requests import anonymous_volumes_of
 from gary.core.volumes.path_search import salted_hash, trail
 from gary.model.errors import CommandError, ErrorCode

@@ -6,13 +6,13 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
 from gary.core.backups.job import Job
-from gary.core.backups.planning import data_of
 from gary.core.backups.replicated_data import groups_with, hold_snapshot
 from gary.core.commands.command import Command
 from gary.core.commands.drills.data.sources import DrillSource, find_data, slots_with_data
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.peers import ask_each
 from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.volumes.mount_places import data_of
 from gary.core.replication.operations import SnapshotHold
 from gary.model.errors import CommandError
 from gary.model.identity import Slot, slot_order

@@ -8,8 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
-from gary.core.backups.planning import data_of
-from gary.core.deployments.volumes.data_mounts import place_of
+from gary.core.deployments.volumes.mount_places import data_of, place_of
 from gary.core.drills.isolation import Isolated
 from gary.model.identity import Slot, service_of
 from gary.spec import BackupPart, PartKind, Service, Spec, has_home

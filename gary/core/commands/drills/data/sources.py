@@ -16,7 +16,7 @@ from gary.core.backups.coordination import fetch_content, saved_contents
 from gary.core.backups.coverage import stopped_slots_with_data
 from gary.core.backups.job import Job
 from gary.core.backups.node_interface import POLL_S
-from gary.core.backups.planning import data_of, plan_parts
+from gary.core.backups.planning import plan_parts
 from gary.core.commands.backup_choice import backup_settings, describe_backup, read_backup
 from gary.core.commands.command import failing_as
 from gary.core.commands.drills.data.past_generations import state_at
@@ -32,6 +32,7 @@ from gary.core.deployments.scheduling.assignment import current_assignments
 from gary.core.deployments.volumes.data_mounts import data_mounts, omitted_mounts
 from gary.core.deployments.volumes.data_moves import services_of
 from gary.core.deployments.volumes.home_nodes import home_of
+from gary.core.deployments.volumes.mount_places import data_of
 from gary.core.drills.isolation import Isolated
 from gary.core.images.artifacts import needed_to_run
 from gary.core.images.io_requests import Fetch, Find
