@@ -783,7 +783,7 @@ READ_BACKUP: Operation[backups.ReadBackupReply, backups.JobStep] = Operation(
     *_CHOICE,
     traits=_READS,
 )
-_RESTORE = (_SPEC, Field("content", text(64), None), _REPLACE, _CREDENTIAL)
+_RESTORE = (_SPEC, Field("content", text(64), None), _REPLACE, _DRY_RUN, _CREDENTIAL)
 RESTORE: Operation[deploy.DeployReply, backups.JobStep] = Operation(
     "restore",
     {_ADMIN | _CLUSTER_ADMIN: "backups.backups:Repositories.restore"},

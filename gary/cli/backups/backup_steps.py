@@ -85,8 +85,11 @@ def as_duplicate(agent: Client, found: ReadBackupReply, name: str) -> tuple[Read
             raise
     if status is not None and "backup" in status:
         message = f"{cannot}: that application has backups of its own, which would end"
-        raise CommandError(ErrorCode.REFUSED, message, "choose another name, or first deploy it without x-gary.backup")
+        hint = "choose another name; to refresh a duplicate, first deploy it without x-gary.backup"
+        raise CommandError(ErrorCode.REFUSED, message, hint)
     (spec, notes), exists = duplicate(from_stored_json(found["spec"]), name), status is not None
+    trial = {"spec": to_json(spec), "content": found["content"] or None, "replace": True, "dry_run": True}
+    list(agent.use_backups(ops.RESTORE, name, trial))  # The agent refuses a name that is in other use.
     return {**found, "name": name, "exists": exists, "pauses_schedule": False, "spec": to_json(spec)}, notes
 
 

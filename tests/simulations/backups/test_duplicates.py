@@ -138,3 +138,27 @@ def test_the_original_an_application_with_backups_and_a_cluster_with_older_nodes
     it.cluster.run(10.0)
     assert "all nodes need Gary 0.18" in it.gary("restore", "shop", "--name", NAME, "--yes")[1]
     assert (it.held(NAME), it.held("blog")[1].spec.restore) == (None, None)
+
+
+def test_an_unrelated_application_and_its_leftover_data_are_refused_but_a_duplicate_is_refreshed():
+    it = Scene(DB)
+    deployed(it.cluster, it.member, Spec(NAME, (DB,)))
+    assert it.cluster.run_until(lambda: is_whole(it.cluster, it.member, NAME), 90.0, 0.5)
+
+    def assert_refused(cause):
+        for option in ("--dry-run", "--yes"):
+            code, output = it.gary("restore", "shop", "--name", NAME, "--replace", option)
+            assert (code, cause in output, f"gary remove {NAME} --volumes" in output) == (5, True, True), output
+
+    assert_refused("is not a duplicate of shop")
+    assert it.held(NAME)[1].spec.restore is None
+    it.on_duplicate("remove")
+    it.cluster.run(10.0)
+    assert_refused("has left data on")
+    assert it.gary("remove", NAME, "--volumes", "--yes")[0] == 0
+    it.cluster.hosts[1].data.contents["blog_data"] = it.saved
+    assert "has left data on" in it.gary("restore", "shop", "--name", "blog", "--yes")[1]
+    it.duplicate()
+    it.deploy(DB)
+    it.duplicate("--dry-run")
+    assert "previous data" in it.duplicate()

@@ -36,7 +36,9 @@ from gary.core.commands.deploy.given_spec import parse_spec, permitted
 from gary.core.commands.deploy.restored_specs import check_backup_secret, lost_slots
 from gary.core.commands.deployment_lookup import to_deploy
 from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.node_names import listed
 from gary.core.commands.preconditions import check_not_expelled
+from gary.core.commands.volumes.mounts.project_search import search_project
 from gary.core.deployments.backups.backup_history import backup_of, last_record
 from gary.core.deployments.backups.restores import restore_of
 from gary.core.deployments.deployment import Deployment
@@ -45,10 +47,11 @@ from gary.core.tasks import Cancelled, TaskFailed
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.versions import release_of
 from gary.protocol import operations as ops
+from gary.runtime.base import volume_names
 from gary.spec import Backup, Restore, Spec
 from gary.spec.hostnames import with_hostnames
 from gary.spec.limits import NAME, SNAPSHOT_ID
-from gary.spec.repositories import repository, secret_file
+from gary.spec.repositories import lender_of, original_of, repository, secret_file
 from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
@@ -139,10 +142,13 @@ class Repositories:
             raise CommandError(ErrorCode.BAD_REQUEST, "invalid restore: it names no backup", "use 'gary restore'")
         check_backup_secret(spec, command)
         _check_restorable(here, name, deployment)
+        await _check_may_overwrite(here, spec, deployment)
         check_reachable(here, spec.backup, deployment, restores=True)
         if deployment is not None:
             check_name_available(deployment, spec, command)
             await permitted(here, command, deployment, spec)  # The images of a refused backup must not be loaded.
+        if command["dry_run"]:
+            return await deploy_spec(here, command, spec, granted)
         with self._open(here, command, name, spec.backup, "restoring images and uploaded files") as access:
             if contents:
                 here.supply.stage(access.deployment, contents)
@@ -150,7 +156,8 @@ class Repositories:
             snapshots = await here.tasks.io(ListSnapshots(access))
             if not {each.id for each in snapshots}.issuperset(part.snapshot for part in spec.restore.parts):
                 raise TaskFailed("the backup was removed a moment ago")
-        _check_restorable(here, name, to_deploy(here, name))
+        _check_restorable(here, name, deployment := to_deploy(here, name))
+        await _check_may_overwrite(here, spec, deployment)
         try:
             answer = await deploy_spec(here, command, spec, granted)
         except (CommandError, Cancelled):  # A restore that has begun continues after a timeout, or without its client.
@@ -226,6 +233,28 @@ def _check_restorable(here: CommandedNode, name: str, deployment: Deployment | N
     if deployment is not None and (moves := deployment.state.data_moves.unanswered):
         hint = f"wait for it, or run: {shell_command('gary move {}/{} --cancel', name, moves[0].slots[0])}"
         raise CommandError(ErrorCode.CONFLICT, f"cannot restore {name}: {moves[0].slots[0]} is being moved", hint)
+
+
+async def _check_may_overwrite(here: CommandedNode, spec: Spec, deployment: Deployment | None) -> None:
+    """A duplicate may replace only an earlier duplicate of the same application."""
+    original = lender_of(spec.backup)
+    if not original or (deployment is not None and original_of(deployment.state.spec) == original):
+        return
+    id, remove = here.enrolment.id_of(spec.name), shell_command("gary remove {} --volumes", spec.name)
+    cause = f"that application exists, and is not a duplicate of {original}"
+    hint = f"choose another name; or, if nobody needs the data of {spec.name}, first delete it with '{remove}'"
+    if deployment is None:
+        nodes = {*here.cluster.owners(id), *(home.node or here.node for home in here.retained_data.of(id))}
+        if not nodes:  # The volumes may be those of a Compose project.
+            names = {name for service in spec.services for name in volume_names(spec.name, service)}
+            nodes = {node for node, each in (await search_project(here, id, spec)).volumes() if each.name in names}
+            hint = "choose another name"
+        if not nodes:
+            return
+        cause = (
+            f"an application with that name has left data on {listed(sorted(map(here.cluster.display_name, nodes)))}"
+        )
+    raise CommandError(ErrorCode.REFUSED, f"cannot restore {original} as {spec.name}: {cause}", hint)
 
 
 def _restoring_spec(
