@@ -12,12 +12,14 @@ from gary.model.errors import CommandError, ErrorCode
 from gary.model.roles import matches
 from gary.protocol import operations as ops
 from gary.protocol.operations import OPERATIONS
+from gary.runtime.other_containers import OtherMount
 from gary.spec import Alias, Constraint, Mount, MountType, Network, Port, Service, Spec, shared_network, to_json
 from gary.spec.domains import domain_labels
 from gary.spec.external import secret
 from simulations.content.placeholders import blobs_of
 from tests.simulations.access.test_confinement import BACKUP, PROXY, TOKEN, volume
 from tests.simulations.access.test_roles import KEY, THIRD
+from tests.simulations.deploy.test_from_compose import composed
 from tests.simulations.images.test_content import ONE
 from tests.simulations.networks.test_proxies import edge
 from tests.simulations.simulated_cli import run_gary
@@ -216,6 +218,16 @@ def test_no_compose_file_reaches_production():
     one_off = to_json(Spec("shop-pr-1", (Service("job", "img", pin=ONE, ports=(Port(80, host=443),)),)))
     assert "fixed port" in scene.refusal("run", app="shop-pr-1", service="job", spec=one_off)
     assert scene.production() == before
+
+
+def test_the_name_of_a_volume_is_refused_before_the_hosts_are_searched():
+    mount = OtherMount("/data", volume="shop_data")
+    scene = Scene()
+    for host in scene.cluster.hosts:
+        host.projects.containers.append(composed("web", mount, repository="docker.io/library/img"))
+    spec = site(mounts=(Mount(MountType.VOLUME, "data", "/data", external_name="shop_data"),))
+    message = scene.refusal("deploy", spec=to_json(spec))
+    assert message == "the command needs the role admin: it sets the 'name' of a volume"
 
 
 def test_production_keeps_its_domain_while_it_has_no_container():

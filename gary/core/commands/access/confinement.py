@@ -49,7 +49,8 @@ _KEYS = {
 def check_command(here: CommandedNode, command: Command, deployment: Deployment | None) -> None:
     """Raise ``CommandError`` if the command of a key that is no admin would reach beyond its application.
 
-    Host access in its spec is refused at once, because planning a deploy reveals what the hosts have at a path.
+    Host access and volume names in its spec are refused at once, because planning a deploy reveals what the hosts have
+    there.
     """
     if command.arguments.get("repository"):
         _refuse(["it names a backup repository"])
@@ -72,7 +73,9 @@ def check_command(here: CommandedNode, command: Command, deployment: Deployment 
             spec = from_json(command["spec"])
         except SpecError as error:
             raise CommandError(ErrorCode.BAD_REQUEST, f"invalid spec: {error}", "use 'gary deploy'") from error
-        _refuse(_added_host_access(with_planned_sources(here, command, state, spec)))
+        _refuse(_added_host_access(spec := with_planned_sources(here, command, state, spec)))
+        if "external_name" in _added_admin_fields(state.spec, spec):
+            _refuse([f"it sets {_KEYS['external_name']}"])
 
 
 def confined(here: CommandedNode, command: Command, state: State, spec: Spec) -> Spec:
@@ -179,10 +182,7 @@ def _added_access(
     if old.value is not None:
         yield "it changes a secret, which other applications may use"
     yield from _added_host_access(spec)
-    chosen = set(admin_values(old))
-    for field, value in admin_values(replace(spec, backup=None)):
-        if (field, value) not in chosen:
-            yield f"it sets {_KEYS.get(field, field)}"
+    yield from (f"it sets {_KEYS.get(field, field)}" for field in _added_admin_fields(old, spec))
     if wildcard_routers(spec) - wildcard_routers(old):
         yield "it adds or changes the route of a wildcard domain, which could take the names of other applications"
     yield from _added_logging(old, spec)
@@ -190,6 +190,11 @@ def _added_access(
     yield from _ports_of_agents(here, old, spec)
     foreign = previews.foreign_domains(here, creator, spec.name, added_domains(old, spec))
     yield from (f"it adds the domain {name}" for name in foreign)
+
+
+def _added_admin_fields(old: Spec | None, spec: Spec) -> Iterator[str]:
+    chosen = set(admin_values(old))
+    return (field for field, value in admin_values(replace(spec, backup=None)) if (field, value) not in chosen)
 
 
 def _host_access(application: str, service: Service) -> str:
