@@ -26,7 +26,8 @@ def remove_with_volumes(agent: Client, app: str, timeout_s: float, *, yes: bool,
         confirm(f"Remove {app}, and delete its data for ever?")
     with progress_message(f"removing {app} and its data"):
         answer = agent.call(ops.PURGE, app=app, expected=plan["instances"], timeout_s=timeout_s)
-    print_result(answer, f"removed {app}" + ("" if answer["pending"] else " and its data"), as_json=as_json)
+    is_data_left = answer["pending"] or any(row["kept"] for row in answer["hosts"])
+    print_result(answer, f"removed {app}" + ("" if is_data_left else " and its data"), as_json=as_json)
     if answer["pending"]:
         print_stderr(
             f"its data is still to be deleted on {', '.join(answer['pending'])}; that needs no further command"
@@ -40,5 +41,5 @@ def _listing(plan: PurgeReply) -> Iterator[str]:
         if row["names"]:
             yield f"to delete on {row['node_name']}: {', '.join(row['names'])}"
         yield from (f"kept on {row['node_name']}: {name} ({reason})" for name, reason in row["kept"].items())
-    if not any(row["names"] or row["error"] for row in plan["hosts"]):
+    if not any(row["names"] or row["kept"] or row["error"] for row in plan["hosts"]):
         yield f"no host has data of {plan['removed']} to delete"

@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 
 from gary.core.storage.tombstones import Purge
-from gary.spec import Constraint, Mount, MountType
+from gary.spec import Constraint, Mount, MountType, Partition
 from tests.simulations.replicated import VOLUME, database
 from tests.simulations.simulated_cli import run_gary
 from tests.simulations.support import app, cluster_of, is_whole, long, settled, soak
@@ -96,6 +96,48 @@ def test_named_external_and_shared_volumes_and_bind_mounts_stay():
     (row,) = purge(cluster, first)["hosts"]
     assert (row["names"], sorted(row["kept"])) == (["shop_data"], ["photos", "shop_guarded", "shop_lent"])
     assert sorted(first.data.contents) == ["/srv/x", "photos", "shop_guarded", "shop_lent"]
+
+
+def remove_with_volumes(cluster, name):
+    code, output = run_gary(cluster, cluster.hosts[0], "remove", name, "-v", "--yes", errors=(errors := io.StringIO()))
+    assert code == 0, errors.getvalue()
+    return errors.getvalue() + output
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_data_that_gary_has_not_created_is_listed_as_kept(is_removed):
+    mounts = (VOLUME, Mount(MountType.BIND, "/srv/files", "/files"))
+    cluster = start(app(1, mounts=mounts, partition=Partition.HOLD if is_removed else Partition.HEAL), count=1)
+    (host,) = cluster.hosts
+    host.data.owners["shop_data"] = ""  # As after a take-over from Compose.
+    host.data.contents["data"] = host.data.contents["shop_data"]
+    if is_removed:
+        cluster.answer(host, "remove", {"app": "shop"})
+        cluster.run(10.0)
+    assert remove_with_volumes(cluster, "shop").splitlines() == [
+        "kept on n0: /srv/files (it is a bind mount)",
+        "kept on n0: shop_data (Gary has not created it for this application)",
+        "removed shop",
+    ]
+    assert host.data.contents["shop_data"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("partition", [Partition.HEAL, Partition.HOLD])
+def test_a_volume_that_was_kept_for_another_application_can_be_removed_later(partition):
+    cluster = start(app(1, mounts=(VOLUME,), partition=partition), count=1)
+    (host,), borrowed = cluster.hosts, replace(VOLUME, source="", external_name="shop_data")
+    settled(cluster, app(1, name="blog", mounts=(borrowed,), partition=partition))
+    assert "kept on n0: shop_data (another application" in remove_with_volumes(cluster, "shop")
+    cluster.answer(host, "remove", {"app": "blog"})
+    cluster.run(10.0)
+    if partition is Partition.HEAL:
+        assert remove_with_volumes(cluster, "shop") == "to delete on n0: shop_data\nremoved shop and its data\n"
+    else:  # A later deploy of blog would continue with that volume.
+        error = cluster.command(host, "purge", {"app": "shop"}).error["error"]
+        assert "shop_data on n0 (another application" in error["message"]
+        assert "gary volumes --remove shop_data" in error["hint"]
 
 
 @pytest.mark.long

@@ -14,7 +14,7 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.peers import ask_each, older_version
 from gary.core.commands.preconditions import check_is_application, check_not_expelled, check_not_on_hold
-from gary.core.commands.volumes.purge_host import POLL_S, begin, check_room
+from gary.core.commands.volumes.purge_host import NOT_CREATED, POLL_S, begin, check_room
 from gary.core.commands.volumes.purger import ANSWER_WAIT_S, is_own
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.membership_proofs import digest
@@ -52,7 +52,7 @@ async def purge(here: CommandedNode, command: Command[Empty], granted: Deploymen
     known = state.instances if command.is_confined else state.instances | state.removed
     instances = {*map(digest, known), *(each for found in reports.values() for each in found["instances"])}
     if not instances and (command.is_confined or not any(each["names"] for each in reports.values())):
-        raise no_such_deployment(name)
+        raise _nothing_to_delete(here, name, {} if command.is_confined else reports)
     is_back = deployment is None and any(each["is_deployed"] for each in reports.values())
     has_changed = _to_remove(here, name, granted) is not deployment or (
         deployment and deployment.state.instances != state.instances
@@ -86,6 +86,17 @@ async def purge(here: CommandedNode, command: Command[Empty], granted: Deploymen
     while (pending := _pending(here, name)).intersection(reports) and here.clock.now < until:
         await here.tasks.sleep(POLL_S)
     return {**answer, "pending": sorted(map(here.cluster.display_name, pending))}
+
+
+def _nothing_to_delete(here: CommandedNode, name: str, reports: Mapping[NodeId, OwnDataReply]) -> CommandError:
+    kept = [(here.cluster.display_name(node), *each) for node in reports for each in reports[node]["kept"].items()]
+    if not kept:
+        return no_such_deployment(name)
+    left = ", ".join(f"{data} on {host} ({reason})" for host, data, reason in kept)
+    volume = next((data for _, data, reason in kept if data[0] != "/" and reason != NOT_CREATED), "")
+    command = shell_command("gary volumes --remove {}", volume)
+    hint = f"to delete a volume that nothing needs, run on its host: {command}" if volume else "delete it on its host"
+    return CommandError(ErrorCode.REFUSED, f"cannot remove the volumes of {name}: Gary keeps {left}", hint)
 
 
 def _to_remove(here: CommandedNode, name: str, granted: Deployment | None) -> Deployment | None:

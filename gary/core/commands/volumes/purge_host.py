@@ -7,20 +7,30 @@ from typing import TYPE_CHECKING
 from gary.core.commands.command import Command
 from gary.core.commands.deployment_lookup import held
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.commands.volume_names import store_name
-from gary.core.commands.volumes.purger import ANSWER_WAIT_S, find_data, instances_here, stored_names
+from gary.core.commands.volume_names import splits_of, store_name
+from gary.core.commands.volumes.purger import (
+    ANSWER_WAIT_S,
+    HostData,
+    find_data,
+    instances_here,
+    is_outside,
+    stored_names,
+)
 from gary.core.deployments.documents.membership_proofs import digest
+from gary.core.deployments.documents.state import State
 from gary.core.storage.tombstones import Purge
 from gary.core.tasks import TaskFailed, wait_for
 from gary.core.volumes.path_search import salted_hash
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import DeploymentId, is_node_id
+from gary.spec.host_data import source_of, written_data
 
 if TYPE_CHECKING:
     from gary.protocol.replies.common import Empty
     from gary.protocol.replies.volumes import OwnDataReply
 
 EXPECTED_S = 60.0
+NOT_CREATED = "Gary has not created it for this application"
 POLL_S = 0.1
 PURGES_MAX = 4096
 """How many purges may wait for hosts that are down."""
@@ -36,16 +46,15 @@ async def report(here: CommandedNode, command: Command) -> OwnDataReply:
         here.tombstones.expected[id] = here.clock.now + EXPECTED_S
     found = await find_data(here, id)
     applications = {*(each.application for each in found.created), *(each.store.application for each in found.groups)}
-    if any(
-        salted_hash(asker, name) != command["proof"]
-        for name in applications | {each.store.application for each in found.stores}
-    ):
+    applications.update(each.store.application for each in found.stores)
+    kept = found.kept | await _other_data(here, id, found, applications)
+    if any(salted_hash(asker, name) != command["proof"] for name in applications):
         raise CommandError(ErrorCode.REFUSED, "the request does not show the name of the application")
     stores = (store_name(each.store.application, each.store.group) for each in found.stores)
     living = map(digest, here.deployments[id].state.instances) if id in here.deployments else ()
     return {
         "names": [*(each.name for each in found.created if each.name not in found.kept), *stores],
-        "kept": found.kept,
+        "kept": kept,
         "replicated": stored_names(found.groups),
         "exported": stored_names(found.groups, is_exported=True),
         "instances": sorted(instances_here(here, id).difference(living)),
@@ -53,6 +62,27 @@ async def report(here: CommandedNode, command: Command) -> OwnDataReply:
         "is_deployed": held(here, id) is not None,
         "is_busy": id in here.deployments or here.is_purging(id),
     }
+
+
+async def _other_data(here: CommandedNode, id: DeploymentId, found: HostData, applications: set[str]) -> dict[str, str]:
+    """Return why the application's data stays that Gary has not created. Add the name that it reveals."""
+    state = here.deployments[id].state.before_removal if id in here.deployments else State()
+    homes = (home for home in (*state.homes, *here.retained_data.of(id)) if home.node in ("", here.node))
+    sources = {source for home in homes for source in home.sources}
+    running = (state.service(each.slot) for each in state.promises_of(here.node))
+    sources.update(source_of(mount) for service in filter(None, running) for mount in written_data(service))
+    if not sources:
+        return {}
+    own = {*(each.name for each in found.created), *stored_names(found.groups)}
+    present = own.union(each.name for some in (await here.volumes.look()).found.values() for each in some)
+    prefixes = {prefix for name in present for prefix, key in splits_of(name) if key in sources}
+    applications.update(each for each in prefixes | {state.name} if each and here.enrolment.id_of(each) == id)
+    prefix = f"{min(applications, default='')}_"
+    names = {prefix + each if prefix + each in present else each for each in sources} - own
+    kept = {name: NOT_CREATED if name in present else "it is a bind mount" for name in sorted(names)}
+    kept = {name: reason for name, reason in kept.items() if name in present or is_outside(name)}
+    # Without the application's name, this host cannot check the proof.
+    return kept if applications or not kept else {"data outside the application's volumes": NOT_CREATED}
 
 
 async def accept(here: CommandedNode, command: Command) -> Empty:

@@ -163,7 +163,7 @@ class Purger:
             return
         if id in here.deployments:
             raise TaskFailed("the application is still being removed")
-        here.forget_purged_data(id, lambda name: _is_outside(name) or salted_hash(id, name) in purge.spared)
+        here.forget_purged_data(id, lambda name: is_outside(name) or salted_hash(id, name) in purge.spared)
         if here.engines.containers(id) or here.engines.away() or here.replicator.is_changing(id):
             raise TaskFailed("its containers may still be running, or a command is using its data")
         found = await find_data(here, id)
@@ -184,5 +184,5 @@ class Purger:
             here.events.tell("volumes", f"deleted the data of the removed deployment {id[:8]}")
 
 
-def _is_outside(source: str) -> bool:
+def is_outside(source: str) -> bool:
     return source.startswith("/") and not is_within(source, APPLICATIONS_DIRECTORY)
