@@ -18,6 +18,7 @@ from gary.core.commands.volumes.purger import (
 )
 from gary.core.deployments.documents.membership_proofs import digest
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.volumes.data_places import all_copies
 from gary.core.storage.tombstones import Purge
 from gary.core.tasks import TaskFailed, wait_for
 from gary.core.volumes.path_search import salted_hash
@@ -67,7 +68,7 @@ async def report(here: CommandedNode, command: Command) -> OwnDataReply:
 async def _other_data(here: CommandedNode, id: DeploymentId, found: HostData, applications: set[str]) -> dict[str, str]:
     """Return why the application's data stays that Gary has not created. Add the name that it reveals."""
     state = here.deployments[id].state.before_removal if id in here.deployments else State()
-    homes = (home for home in (*state.homes, *here.retained_data.of(id)) if home.node in ("", here.node))
+    homes = (home for home in (*all_copies(state), *here.retained_data.of(id)) if home.node in ("", here.node))
     sources = {source for home in homes for source in home.sources}
     running = (state.service(each.slot) for each in state.promises_of(here.node))
     sources.update(source_of(mount) for service in filter(None, running) for mount in written_data(service))
