@@ -16,7 +16,7 @@ from gary.cli.exit_codes import BAD_INPUT, fail
 from gary.text.printable import printable
 from gary.text.shell_commands import shell_command
 
-_UsageError: Any = BadParameter.__base__
+UsageError: Any = BadParameter.__base__
 """The base class of usage errors, which Typer does not export."""
 _TOKEN = re.compile(r"gary1\.[\w-]{64}")
 """Matches a join token. A host name cannot match, because its labels have at most 63 characters."""
@@ -123,7 +123,7 @@ def _escaping_usage_errors() -> Iterator[None]:
     """Escape the arguments that Typer quotes in a usage error, which Typer prints itself."""
     try:
         yield
-    except _UsageError as error:
+    except UsageError as error:
         if error.ctx is None or error.message != error.ctx.get_help():  # A group without arguments raises its help.
             error.message = printable(error.message)
         raise

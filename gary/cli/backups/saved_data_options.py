@@ -6,6 +6,7 @@ from typing import Any
 from typer.core import TyperCommand
 
 from gary.cli.exit_codes import BadInput
+from gary.cli.suggestions import UsageError
 from gary.protocol import operations as ops
 
 
@@ -13,11 +14,17 @@ class OptionalBackupId(TyperCommand):
     """Lets ``--backup`` stand without its ID. Typer has no options with an optional value."""
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
-        words = list(args)
+        words, near_id = list(args), ""
         for place, (word, following) in enumerate(zip(args, [*args[1:], ""], strict=False)):
             if word == "--backup" and not re.fullmatch(f"[0-9a-f]{{8}}|{ops.NEWEST_BACKUP}", following):
                 words[place] = f"--backup={ops.NEWEST_BACKUP}"
-        return super().parse_args(ctx, words)
+                near_id = following if re.fullmatch("[0-9a-f]*[0-9][0-9a-f]*", following) else ""
+        try:
+            return super().parse_args(ctx, words)
+        except UsageError as error:
+            if near_id:
+                error.message = f"invalid --backup {near_id!r}: expected the 8 characters of an ID from 'gary backups'"
+            raise
 
 
 def check_choice(snapshot: str | None, backup: str | None) -> None:

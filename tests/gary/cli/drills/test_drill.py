@@ -33,6 +33,11 @@ def test_the_backup_id_is_optional(agent: AgentDouble, commands: PreparedCommand
     assert commands.given[-1][1]["backup"] == backup
 
 
+def test_a_short_backup_id_is_not_blamed_on_another_argument(agent: AgentDouble) -> None:
+    done = gary(agent, "cp", "--backup", "3655", "shop/db:/data/.", "out")
+    assert (done.exit_code, "invalid --backup '3655'" in done.output) == (2, True), done.output
+
+
 def test_a_snapshot_is_named_with_its_generation(agent: AgentDouble, commands: PreparedCommands) -> None:
     commands.answers = {"drill_snapshot": [{**PASSED, "source": "snapshot", "snapshot": "9c41e07b", "generation": 3}]}
     assert "from snapshot 9c41e07b, with generation 3" in gary(agent, "drill", "shop", "--snapshot", "9c41e07b").output
