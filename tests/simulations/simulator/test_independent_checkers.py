@@ -42,7 +42,7 @@ DATA_MODULES = {
 DECODERS = {
     *("author_of", "open_change", "decode", "decode_message", "encode", "from_json", "external_files"),
     *("service_of", "node_id_of", "volume_name", "default_host_name", "read_snapshot", "short_id"),
-    *("decode_saved", "read_groups", "unpack"),
+    *("decode_saved", "read_groups", "read_homes", "unpack"),
 }
 """The only functions of the product that checkers may import. They convert data or build names."""
 REPORTS = {"verdict"}
