@@ -90,6 +90,10 @@ class ManyApplications:
             yield from self._rest()
             yield from self._fail_over(watch)
 
+    def only_deploys(self) -> Iterator[Result]:
+        with watching(self._hosts.hosts) as watch:
+            yield self._deploy_up_to(MANY, watch)
+
     def with_replicated(self) -> Iterator[Result]:
         self._replicated_numbers = range(1, MANY, MANY // REPLICATED)
         return self.with_many()

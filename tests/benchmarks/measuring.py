@@ -1,7 +1,8 @@
-"""Helpers for benchmarks: the CPU time and memory of a process, and polling."""
+"""Helpers for benchmarks: the CPU time and memory of a process, the choice of cores, and polling."""
 
 from __future__ import annotations
 
+import argparse
 import contextlib
 import os
 import re
@@ -11,6 +12,18 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 POLL_INTERVAL_S = 0.01
+
+
+def add_cores_option(parser: argparse.ArgumentParser) -> None:
+    """Add ``--cores``, whose value is the list to pass to ``os.sched_setaffinity``."""
+    available = sorted(os.sched_getaffinity(0))
+
+    def cores(text: str) -> list[int]:
+        if not 1 <= int(text) <= len(available):
+            raise argparse.ArgumentTypeError(f"must be between 1 and {len(available)}")
+        return available[: int(text)]
+
+    parser.add_argument("--cores", type=cores, default=available, help="run on this many CPU cores; default: all")
 
 
 def cpu_s(pid: int) -> float:

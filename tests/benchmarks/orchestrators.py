@@ -31,6 +31,7 @@ from tests.benchmarks import many_applications
 from tests.benchmarks.contestants import PRIVATE, Contestant, Gary, RawApi, Swarm
 from tests.benchmarks.idle_usage import AGENT, TOTAL, idle_usage
 from tests.benchmarks.many_applications import ManyApplications
+from tests.benchmarks.measuring import add_cores_option
 from tests.engines.engines import missing_for_engines
 from tests.engines.hosts import Cluster, Host, cluster, in_parallel, power_off
 from tests.engines.releases import REPOSITORY
@@ -257,13 +258,10 @@ def main() -> int:
     parser.add_argument("--network", choices=(PRIVATE, "host"), default=PRIVATE, help="network mode in the small case")
     parser.add_argument("--patience", type=float, default=90, help="seconds to wait for a failover")
     parser.add_argument("--rest", type=float, default=60, help="seconds to measure at rest; 0 skips this")
-    parser.add_argument("--cores", type=int, help="run all hosts on this many CPU cores; default: all")
+    add_cores_option(parser)
     parser.add_argument("--json", type=Path, help="also write all values to this file")
     chosen = parser.parse_args()
-    cores = sorted(os.sched_getaffinity(0))
-    if chosen.cores is not None and not 1 <= chosen.cores <= len(cores):
-        parser.error(f"invalid --cores {chosen.cores}: must be between 1 and {len(cores)}")
-    os.sched_setaffinity(0, cores[: chosen.cores])  # The hosts inherit it.
+    os.sched_setaffinity(0, chosen.cores)  # The hosts inherit it.
     for package in ("crdt", "gossip", "gary"):  # As in an installation, even if Python may not write bytecode.
         compileall.compile_dir(REPOSITORY / package, quiet=1)
     console = Console(stderr=True)

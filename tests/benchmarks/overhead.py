@@ -1,17 +1,18 @@
-"""Prints Gary's overhead beside Docker Swarm's and that of Gary 0.16, with a target for each figure.
+"""Prints Gary's overhead beside Docker Swarm's and that of Gary 0.17, with a target for each figure.
 
-    python -m tests.benchmarks.overhead [--case NAME] [--only Gary] [--repeats 1] [--json figures.json]
+    python -m tests.benchmarks.overhead [--case NAME] [--only Gary] [--repeats 1] [--cores 1] [--json figures.json]
 
 The contestants take turns on the same machine, which must be idle. Needs root and the prerequisites of the engine
-tests. A complete run takes about an hour on two cores.
+tests. A complete run takes about an hour and a half on two cores. An interrupted one prints what it has measured.
 """
 
 from __future__ import annotations
 
 import argparse
-import compileall
 import json
+import os
 import statistics
+import subprocess
 import sys
 import time
 from collections import defaultdict
@@ -24,23 +25,27 @@ from rich.table import Table
 
 from tests.benchmarks import many_applications, many_services
 from tests.benchmarks.contestants import PRIVATE, Gary, Orchestrator, Swarm
-from tests.benchmarks.idle_usage import AGENT, ENGINE, TOTAL, idle_usage
+from tests.benchmarks.idle_usage import ENGINE, TOTAL, idle_usage
 from tests.benchmarks.many_applications import MANY, ManyApplications, Result
+from tests.benchmarks.measuring import add_cores_option, children_cpu_s
 from tests.benchmarks.orchestrators import CONTAINERS, DEPLOY_TIMEOUT_S, HOSTS, TABLE_WIDTH
 from tests.benchmarks.typical_host import deploy_typical
 from tests.engines.engines import missing_for_engines
 from tests.engines.hosts import Cluster, cluster
-from tests.engines.releases import REPOSITORY, released
+from tests.engines.releases import PRESENT, REPOSITORY, Release, released
 from tests.engines.watch import at_least, watching
 
-SWARM, BASELINE, GARY = "Swarm", "0.16.0", "Gary"
+SWARM, BASELINE, GARY = "Swarm", "0.17.0", "Gary"
 SETTLE_S = 10.0
 REST_S = 30.0
 TUNNEL = "wireguard-go"
 """A kernel with WireGuard needs no such process."""
+SIMULATION = ("simulate", "--nodes", "3000", "--deployments", "300", "--for", "1m", "--seed", "7", "--faults")
+SIMULATION_TIMEOUT_S = 18 * 60.0
 
 Medians = Mapping[str, float]
 """One figure of each contestant."""
+Trial = Callable[[Orchestrator], Iterator[Result]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,10 +54,12 @@ class Row:
 
     title: str
     work: str
-    factor: float
+    factor: float | None = None
     reference: str = ""
 
     def verdict(self, medians: Medians) -> str:
+        if self.factor is None:
+            return ""
         target = f"{self.factor:.2f} times {self.reference}" if self.reference else f"{self.factor:g}"
         if GARY not in medians or (self.reference and self.reference not in medians):
             return target
@@ -60,38 +67,46 @@ class Row:
         return f"{target}: {'met' if reached <= self.factor else 'missed'} with {reached:.2f}"
 
 
+def _service_rows(command: str) -> Iterator[Row]:
+    for count in (many_services.FEW, many_services.MANY):
+        yield Row(f"Agent's CPU time to {command} {count} services, s", many_services.work(command, count))
+    yield Row("  for each of the many, over each of the few", many_services.growth(command), 1.2)
+
+
 FIRST_DEPLOY = Row(f"First deploy of {CONTAINERS} containers, s", "first deploy", 0.9, SWARM)
 EMPTY_CPU = Row("Idle CPU of a host with none, %", "empty host: CPU", 0.9, SWARM)
-TYPICAL_CPU = Row("CPU of Gary's processes on the typical host, %", "typical host: CPU", 0.5, BASELINE)
-TYPICAL_MEMORY = Row("Their anonymous memory, MB", "typical host: anonymous", 75)
+TYPICAL_MEMORY = Row("Anonymous memory of the typical host, MB", "typical host: anonymous", 75)
+TYPICAL_CPU = Row("Its CPU, %", "typical host: CPU", 1.0, BASELINE)
+SIMULATED = Row("CPU time for a simulated minute of 3,000 hosts with faults, min", "simulated minute", 15)
 _MANY = f"{MANY} applications: "
 ROWS = (
     FIRST_DEPLOY,
-    Row(f"Deploy of the {MANY}th small application, s", f"{_MANY}the last deploy", 1.2, SWARM),
+    Row(f"Deploy of the {MANY}th application, s", f"{_MANY}the last deploy", 0.9, SWARM),
     Row(f"Failover with {MANY} applications, s", f"{_MANY}all without data run again", 1 / 3, SWARM),
     Row("The agents' CPU time per container, s", f"{_MANY}the agents' CPU time per replaced container", 0.5, BASELINE),
+    *(row for command in many_services.COMMANDS for row in _service_rows(command)),
+    TYPICAL_MEMORY,
+    TYPICAL_CPU,
     Row(f"Idle CPU of a host with {MANY} applications, %", f"{_MANY}idle, {TOTAL}: CPU", 1.0, SWARM),
     EMPTY_CPU,
-    TYPICAL_CPU,
-    TYPICAL_MEMORY,
-    *(
-        Row(f"Agent's CPU time to {command} each of 100 services, over each of 10", many_services.growth(command), 1.2)
-        for command in many_services.COMMANDS
-    ),
+    SIMULATED,
 )
 
 
+def first_deploy(hosts: Cluster, orchestrator: Orchestrator) -> Iterator[Result]:
+    time.sleep(SETTLE_S)
+    with watching(hosts.hosts) as watch:
+        begin = orchestrator.deploy(hosts, CONTAINERS, PRIVATE)
+        end = watch.wait_until(at_least(CONTAINERS, hosts.hosts), DEPLOY_TIMEOUT_S)
+    yield Result(FIRST_DEPLOY.work, "s", None if end is None else end - begin)
+
+
 def empty_hosts(hosts: Cluster, orchestrator: Orchestrator) -> Iterator[Result]:
-    """Measure a new cluster at rest, and then its first deploy."""
     time.sleep(SETTLE_S)
     usage = idle_usage(hosts.hosts, REST_S)
     yield Result(EMPTY_CPU.work, "%", usage[TOTAL, "CPU", "%"])
     yield Result(f"empty host, {ENGINE}: CPU", "%", usage[ENGINE, "CPU", "%"])
     yield Result("empty host: anonymous", "MB", usage[TOTAL, "anonymous", "MB"])
-    with watching(hosts.hosts) as watch:
-        begin = orchestrator.deploy(hosts, CONTAINERS, PRIVATE)
-        end = watch.wait_until(at_least(CONTAINERS, hosts.hosts), DEPLOY_TIMEOUT_S)
-    yield Result(FIRST_DEPLOY.work, "s", None if end is None else end - begin)
 
 
 def typical_host(hosts: Cluster, orchestrator: Orchestrator) -> Iterator[Result]:
@@ -100,75 +115,132 @@ def typical_host(hosts: Cluster, orchestrator: Orchestrator) -> Iterator[Result]
     time.sleep(SETTLE_S)
     usage = idle_usage([host], REST_S)
     for row, what, unit in ((TYPICAL_CPU, "CPU", "%"), (TYPICAL_MEMORY, "anonymous", "MB")):
-        others = sum(usage.get((program, what, unit), 0.0) for program in (ENGINE, TUNNEL))
-        yield Result(row.work, unit, usage[TOTAL, what, unit] - others)
-        yield Result(f"typical host, {AGENT}: {what}", unit, usage[AGENT, what, unit])
+        own = {name: value for (name, measure, _), value in usage.items() if measure == what}
+        own = {name: value for name, value in own.items() if name not in (TOTAL, ENGINE, TUNNEL)}
+        yield Result(row.work, unit, sum(own.values()))
+        yield from (Result(f"typical host, {name}: {what}", unit, value) for name, value in own.items())
+
+
+def last_deploy(hosts: Cluster, orchestrator: Orchestrator) -> Iterator[Result]:
+    return ManyApplications(hosts, orchestrator, REST_S).only_deploys()
 
 
 def full_hosts(hosts: Cluster, orchestrator: Orchestrator) -> Iterator[Result]:
     return ManyApplications(hosts, orchestrator, REST_S).with_many()
 
 
+def simulated_minute(release: Release) -> Iterator[Result]:
+    before_s = children_cpu_s(os.getpid())
+    try:
+        subprocess.run(release.command(*SIMULATION), stdout=sys.stderr, timeout=SIMULATION_TIMEOUT_S, check=True)
+    except subprocess.TimeoutExpired:
+        yield Result(SIMULATED.work, "min", None)
+    else:
+        yield Result(SIMULATED.work, "min", (children_cpu_s(os.getpid()) - before_s) / 60)
+
+
+def on_hosts(count: int, measure: Callable[[Cluster, Orchestrator], Iterator[Result]]) -> Trial:
+    """Return a trial that gives ``measure`` a new cluster each time."""
+
+    def trial(orchestrator: Orchestrator) -> Iterator[Result]:
+        with cluster(count) as hosts:
+            orchestrator.prepare(hosts)
+            yield from measure(hosts, orchestrator)
+
+    return trial
+
+
+def without_engines(measure: Callable[[Release], Iterator[Result]]) -> Trial:
+    def trial(orchestrator: Orchestrator) -> Iterator[Result]:
+        assert isinstance(orchestrator, Gary)
+        return measure(orchestrator.release)
+
+    return trial
+
+
 @dataclass(frozen=True, slots=True)
 class Case:
-    """A trial, which gets a new cluster each time."""
+    """A case with no ``repeats`` is part of another one, and runs only on request."""
 
-    trial: Callable[[Cluster, Orchestrator], Iterator[Result]]
-    hosts: int
+    trial: Trial
     repeats: int
     contestants: Sequence[str] = (SWARM, BASELINE, GARY)
 
 
 CASES = {
-    "empty": Case(empty_hosts, HOSTS, 5),
-    "typical": Case(typical_host, 3, 5, (BASELINE, GARY)),
-    "many": Case(full_hosts, many_applications.HOSTS, 3),
-    "services": Case(many_services.many_services, 1, 3, (BASELINE, GARY)),
+    "first": Case(on_hosts(HOSTS, first_deploy), 3),
+    "hundredth": Case(on_hosts(many_applications.HOSTS, last_deploy), 0),
+    "many": Case(on_hosts(many_applications.HOSTS, full_hosts), 3),
+    "services": Case(on_hosts(1, many_services.many_services), 3, (BASELINE, GARY)),
+    "typical": Case(on_hosts(3, typical_host), 3, (BASELINE, GARY)),
+    "empty": Case(on_hosts(HOSTS, empty_hosts), 3),
+    "simulation": Case(without_engines(simulated_minute), 1, (GARY,)),
 }
-CONTESTANTS: dict[str, Callable[[], Orchestrator]] = {
-    SWARM: Swarm,
-    BASELINE: lambda: Gary(released(BASELINE), BASELINE),
-    GARY: Gary,
-}
+CONTESTANTS = (SWARM, BASELINE, GARY)
+
+
+def contestant(name: str, *, has_same_python: bool) -> Orchestrator:
+    if name == SWARM:
+        return Swarm()
+    if name == BASELINE:
+        return Gary(released(BASELINE), BASELINE)
+    release = Release(REPOSITORY, released(BASELINE).python) if has_same_python else PRESENT
+    # As in an installation, even if Python may not write bytecode.
+    subprocess.run([release.python, "-m", "compileall", "-q", "crdt", "gossip", "gary"], cwd=REPOSITORY, check=True)
+    return Gary(release)
 
 
 def table(values: Mapping[str, Mapping[str, Sequence[float]]]) -> Table:
     """Return the median, minimum and maximum of each contestant's ``values``, which are by work."""
-    shown = Table("Median (minimum to maximum)", *CONTESTANTS, "Target")
+    shown = Table(
+        "Median (minimum to maximum)", *CONTESTANTS, "Target", caption=f"cores: {len(os.sched_getaffinity(0))}"
+    )
     for row in (row for row in ROWS if row.work in values):
         runs = values[row.work]
         medians = {name: statistics.median(each) for name, each in runs.items()}
-        cells = {name: f"{medians[name]:.2f} ({min(each):.2f} to {max(each):.2f})" for name, each in runs.items()}
+        ranges = {name: f" ({min(each):.2f} to {max(each):.2f})" * (len(each) > 1) for name, each in runs.items()}
+        cells = {name: f"{medians[name]:.2f}{ranges[name]}" for name in runs}
         shown.add_row(row.title, *(cells.get(name, "") for name in CONTESTANTS), row.verdict(medians))
     return shown
 
 
-def main() -> int:
-    """Run the benchmark and print the results. Return exit code 2 if engines cannot run."""
+def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--case", choices=CASES, action="append", help="measure only this case (repeatable)")
     parser.add_argument("--only", choices=CONTESTANTS, action="append", help="only this contestant (repeatable)")
-    parser.add_argument("--repeats", type=int, help="runs of each case; default: 5, and 3 with 100 applications")
+    parser.add_argument("--repeats", type=int, help="runs of each case; default: 3, and 1 for the slowest")
+    parser.add_argument(
+        "--same-python",
+        action="store_true",
+        help=f"run Gary on the Python 3.11 or 3.12 and the libraries of {BASELINE}",
+    )
+    add_cores_option(parser)
     parser.add_argument("--json", type=Path, help="also write all values to this file")
-    chosen, log = parser.parse_args(), Console(stderr=True, soft_wrap=True)
+    return parser.parse_args()
+
+
+def main() -> int:
+    """Run the benchmark and print the results. Return exit code 2 if engines cannot run."""
+    chosen, log = arguments(), Console(stderr=True, soft_wrap=True)
     if reason := missing_for_engines():
         log.print(f"cannot measure here: {reason}")
         return 2
-    for package in ("crdt", "gossip", "gary"):  # As in an installation, even if Python may not write bytecode.
-        compileall.compile_dir(REPOSITORY / package, quiet=1)
-    contestants = {name: CONTESTANTS[name]() for name in chosen.only or CONTESTANTS}
+    contestants = {name: contestant(name, has_same_python=chosen.same_python) for name in chosen.only or CONTESTANTS}
+    os.sched_setaffinity(0, chosen.cores)  # The hosts inherit it.
+    cases = [CASES[name] for name in chosen.case] if chosen.case else [case for case in CASES.values() if case.repeats]
     values: defaultdict[str, defaultdict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
-    for case in (CASES[name] for name in chosen.case or CASES):
-        for name in [name for name in contestants if name in case.contestants] * (chosen.repeats or case.repeats):
-            with cluster(case.hosts) as hosts:
-                contestants[name].prepare(hosts)
-                for result in case.trial(hosts, contestants[name]):
+    try:
+        for case in cases:
+            names = [name for name in contestants if name in case.contestants]
+            for name in names * (chosen.repeats or case.repeats or 1):
+                for result in case.trial(contestants[name]):
                     value = float("inf") if result.value is None else result.value
                     values[result.work][name].append(value)
                     log.print(f"{time.strftime('%H:%M:%S')} {name}: {result.work}: {value:.2f} {result.unit}")
-    Console(width=TABLE_WIDTH).print(table(values))
-    if chosen.json:
-        chosen.json.write_text(json.dumps(values, indent=2) + "\n")
+    finally:
+        Console(width=TABLE_WIDTH).print(table(values))
+        if chosen.json:
+            chosen.json.write_text(json.dumps(values, indent=2) + "\n")
     return 0
 
 
