@@ -21,11 +21,14 @@ import marshal
 import os
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from importlib.machinery import EXTENSION_SUFFIXES, ExtensionFileLoader, ModuleSpec, SourceFileLoader
+from types import FunctionType, ModuleType
 
 PACKAGES = ("gary", "gossip", "crdt", "aiodocker", "cronsim", "cryptography", "prometheus_client")
 """The packages to pin at the start: Gary's own, and those that only a later feature or a child process may import."""
+_TRIMMED = ("gary", "gossip", "crdt", "aiodocker", "aiohttp", "nacl", "yarl")
+"""The packages in which no code reads a function's annotations or a docstring. An extension's code may do that."""
 BOOTSTRAP = "import marshal as m, os, sys; code, *state = m.loads(open(int(sys.argv[1]), 'rb').read()); exec(code)"
 """The program of a child process. Its arguments are a descriptor with ``PinnedCode.serialize()``, and a module."""
 _DESCRIPTOR_MIN = 1024
@@ -213,6 +216,13 @@ class _SourceLoader(SourceFileLoader):
         self._places = places
         self._stamp = stamp
 
+    def exec_module(self, module: ModuleType) -> None:
+        """Trim each module at once. Python returns little memory to the system, but the next module reuses it."""
+        super().exec_module(module)
+        if self.name.partition(".")[0] in _TRIMMED:
+            module.__doc__ = None
+            _trim(vars(module).values(), self.name)
+
     def path_stats(self, path: str) -> dict[str, float]:
         """Raises ``OSError`` for a replaced source, so that Python neither reads nor writes the new one's bytecode."""
         stats = dict(super().path_stats(path))
@@ -232,6 +242,23 @@ class _SourceLoader(SourceFileLoader):
             except (FileNotFoundError, NotADirectoryError, PermissionError):
                 continue
         raise _refusal(path)
+
+
+def _trim(definitions: Iterable[object], module: str, scope: str = "") -> None:
+    """Free the annotations of the functions that ``module`` defines, and the docstrings of its classes.
+
+    Python 3.14 keeps a second function for each annotated one, which adds a quarter to the memory of Gary's code.
+    """
+    for each in definitions:
+        if isinstance(each, FunctionType) and each.__module__ == module:
+            each.__annotations__ = None  # type: ignore[assignment]  # An empty dictionary would take memory.
+        elif isinstance(each, classmethod | staticmethod):
+            _trim([each.__func__], module)
+        elif isinstance(each, property):
+            _trim([each.fget, each.fset], module)
+        elif isinstance(each, type) and (each.__module__, each.__qualname__) == (module, scope + each.__name__):
+            each.__doc__ = None
+            _trim(vars(each).values(), module, f"{each.__qualname__}.")
 
 
 def _refusal(path: str) -> ImportError:

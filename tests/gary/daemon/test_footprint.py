@@ -32,6 +32,8 @@ def anonymous_kb():
 
 sys.path[:] = sys.argv[1:]
 import {libraries}
+from gary.system.pinned_code import PinnedCode
+PinnedCode.pin()
 before_kb = anonymous_kb()
 {code}
 print(anonymous_kb() - before_kb, *sys.modules)
@@ -57,12 +59,12 @@ import gary.core.replication.group, gary.daemon.replication.live_host, gary.daem
 import gary.core.commands.deploy.deploy, gary.core.commands.status.status
 """
 PROCESSES = {
-    "agent": Process("asyncio, hashlib, shutil, sqlite3", AGENT, 48.3, 769, ("cryptography", "gary.transfer.server")),
-    "worker": Process("hashlib, shutil, ssl", "import gary.transfer.worker", 9.7, 76, ("asyncio", "gary.spec")),
+    "agent": Process("asyncio, hashlib, shutil, sqlite3", AGENT, 41.1, 778, ("cryptography", "gary.transfer.server")),
+    "worker": Process("hashlib, shutil, ssl", "import gary.transfer.worker", 8.3, 78, ("asyncio", "gary.spec")),
     "socket": Process(
-        "hashlib, socket", "import gary.network.cluster_socket.process", 3.7, 10, ("dataclasses", "email", "ssl")
+        "hashlib, socket", "import gary.network.cluster_socket.process", 2.5, 12, ("dataclasses", "email", "ssl")
     ),
-    "dns": Process("socket", "import gary.network.dns.process", 0.8, 14, ("re", "typing")),
+    "dns": Process("socket", "import gary.network.dns.process", 0.2, 15, ("re", "typing")),
 }
 
 

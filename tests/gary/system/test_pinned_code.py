@@ -194,3 +194,15 @@ def test_files_that_are_set_aside_leave_the_table_of_the_agent_and_still_load(ex
     before = "import extension; PinnedCode.current().set_aside()"
     after = "import extension.late; print(len(os.listdir('/proc/self/fd')))"
     assert run_pinned(extension, before, after).stdout == "the old version\n4\n"
+
+
+def test_annotations_of_functions_are_dropped_in_gary_and_kept_in_an_extension(extension: Path) -> None:
+    (extension / "extension/typed.py").write_text("def size(name: str) -> int: ...")
+    after = """
+    from gary.protocol import reading
+    from gary.protocol.replies.deploy import DeployReply
+    from gary.system.child_processes import ServerSupervisor
+    print(*(len(each.__annotations__) for each in (start_module, ServerSupervisor.send, ServerSupervisor.counts.fget)))
+    print(*extension.typed.size.__annotations__, "created" in reading.get_type_hints(DeployReply))
+    """
+    assert run_pinned(extension, "import extension.typed", after).stdout == "0 0 0\nname return True\n"
