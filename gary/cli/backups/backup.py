@@ -32,7 +32,7 @@ def backup(context: typer.Context, app: OptionalApp = None, as_json: AsJson = Fa
     """Back up an application now, to the repository in its x-gary.backup.
 
     The backup has the application's data, spec, secrets, uploaded files and private images. Services that write data
-    are stopped briefly, unless they have dump and load commands or allow live copies.
+    are stopped briefly, unless they are replicated, have a dump or allow live copies.
 
     The backup continues if this command is interrupted. If one is already running, the command waits for that one.
     """

@@ -13,8 +13,9 @@ from gary.protocol import operations as ops
 def promises(context: typer.Context, app: OptionalApp = None, as_json: AsJson = False) -> None:
     """Show which node runs each replica, as each node sees it.
 
-    A promise is a node's commitment to run a replica (SLOT). If two nodes promise the same replica at the same version,
-    the lower CLAIM wins. Each node that stores the deployment (a member) reports one of these for each promise:
+    A promise is a node's commitment to run a replica (SLOT). If two nodes promise the same replica in the same
+    generation, the lower CLAIM wins. Each node that stores the deployment (a member) reports one of these for each
+    promise:
 
       \b
       kept      the replica is healthy

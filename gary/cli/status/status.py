@@ -61,7 +61,7 @@ def status(
     attention' if it has another problem, such as a failed backup.
 
     --verbose adds each replica, such as web/1, or probe/node-1 for a global service. CURRENT shows whether it runs the
-    latest generation (version) of the deployment. Its STATE is one of:
+    latest generation of the deployment. Its STATE is one of:
 
       \b
       starting   the container is not healthy yet

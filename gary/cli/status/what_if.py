@@ -33,9 +33,8 @@ def what_if(
         ends          its service is global
 
     The prediction uses the agents' own rules, for all applications that you may see. The target host is only likely.
-    It knows only the faults that the agents have noticed. It assumes that the new host can get the image, has the host
-    paths and external volumes that the service mounts, and can run a claim command. It does not follow dependencies:
-    a web server counts as running even if its database stays down.
+    It knows only the faults that the agents have noticed. It assumes that the new host can get the image, and can run a
+    claim command. It does not follow dependencies: a web server counts as running even if its database stays down.
     """
     from gary.cli.status.what_if_facts import cluster_facts
     from gary.cli.status.what_if_output import loss_page, losses_table
