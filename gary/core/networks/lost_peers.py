@@ -1,4 +1,7 @@
-"""Decide for how long open connections wait for a host that does not answer."""
+"""Decide for how long open connections wait for a host that does not answer.
+
+Until that wait ends, the lost host's containers keep the connections that they have opened.
+"""
 
 from __future__ import annotations
 

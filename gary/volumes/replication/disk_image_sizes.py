@@ -4,8 +4,12 @@ The start of an image is *reserved* with ``fallocate``. An image with live data 
 services can allocate a large file at once. btrfs fills a device from the start, so a tail takes no space until it is
 needed, and all images of a host share its free space as their headroom.
 
-Two kinds of snapshot may use the free space that is left to the services: those of a handover, and one that replaces a
-snapshot with at least 8 MiB of deleted or overwritten data.
+The reservation covers the data and snapshots, plus a sixth or 128 MiB, whichever is more (``ample_bytes``). With
+``replicate.size``, a home reserves that size plus 1 GiB. An image shrinks once it has a quarter more than it needs.
+
+A twentieth of the reservation, between 64 MiB and 2 GiB, is left to the services (``reserve_bytes``). Two kinds of
+snapshot may use that space: those of a handover, and one that replaces a snapshot with at least 8 MiB of deleted or
+overwritten data.
 """
 
 from __future__ import annotations

@@ -9,6 +9,9 @@ outlasts a thaw. If that is impossible, it is killed.
 Nothing is stored. A container that is already paused when it is first seen counts as frozen by this node, unless the
 promise says that an operator has paused it. That happens after the agent restarts, after the node rejoins the
 deployment, and after a listing of the engine has left the container out.
+
+A health check that has failed without a lease counts only if it still fails after its retries have had time to run
+again. A restarted agent does not know when the last lease ends, so it freezes after ``LEASE_S`` without a new one.
 """
 
 from __future__ import annotations

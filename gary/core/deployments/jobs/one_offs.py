@@ -4,8 +4,9 @@ A one-off container belongs to the command that asked for it. The document recor
 node ever runs it again. This node sees it as one more service with one promise, in a state that is never written. Its
 networks, images and files therefore come from the same code as those of replicas.
 
-The container is started once, when the client asks for that. It is removed with its anonymous volumes when the command
-ends, and after a restart of the agent.
+The container is started once, when the client has attached to it and asks for that. So no output is lost, and a
+repeated request runs nothing twice. It is removed with its anonymous volumes when the command ends, and after a restart
+of the agent.
 """
 
 from __future__ import annotations

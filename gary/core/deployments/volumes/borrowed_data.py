@@ -3,6 +3,10 @@
 On one host, two applications that mount the same name get the same data. In a cluster, the *lender* is the application
 that writes the data and moves it. A *borrower* records the lender's host as the ``Location`` of that data, so the rules
 for its own data place it there. Its *loan* is the latest such record, which also names the lender.
+
+That name is an opaque ID, and nothing is written to the lender's document. So neither application learns the other's
+name or secrets. While the data's host is up, it alone renews the loan, so an outdated member cannot send the borrower
+back. ``gary.core.volumes.borrowers`` does that.
 """
 
 from __future__ import annotations

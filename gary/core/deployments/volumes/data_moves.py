@@ -13,6 +13,9 @@ A node sends a change only after it is on its disk (rule 3). So the final copy b
 restart the slots, even after a crash. From then on the target decides, once: it replies DONE or DECLINED. The source
 runs the slots again only after DECLINED, which it can request with CANCELLING, or if an operator forces it. Hence at
 most one node runs the slots. The source's data is never changed, so at least one node has all of it.
+
+A slot with only unwritten volumes has no home node, but is bound to one node from its stop until it is healthy on the
+target.
 """
 
 from __future__ import annotations

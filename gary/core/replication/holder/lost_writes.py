@@ -6,6 +6,8 @@ election, which gives two bounds:
 
 - If the old home went down, it did so before its next renewal. The loss is at most the age minus 14 s.
 - If it was only cut off, it may have served until the lease ended. The loss is at most the age minus 2 s.
+
+With ``heal``, an idle home confirms its copies only about once a minute by default, so the bound can be that high.
 """
 
 from __future__ import annotations
