@@ -94,7 +94,8 @@ CONTAINERS = (
     ),
     Row(
         "`pull_policy`",
-        "By default each deploy [resolves the tag again](reference/updates.md), and all replicas run that image.",
+        "By default each deploy [resolves the tag again](reference/updates.md#tags-and-pull-policy), and all replicas "
+        "run that image.",
         "Hosts may have different images under one tag.",
     ),
     Row(
@@ -233,16 +234,16 @@ NETWORKS = (
     Row(
         "default hostname",
         "It is the container's name in the engine instead of its ID. A reverse lookup on the same host also "
-        "returns that name. A slot with data [keeps its hostname](operating/networks.md) when its container is "
-        "replaced.",
+        "returns that name. A slot with data [keeps its hostname](reference/networks.md#hostnames) when its container "
+        "is replaced.",
         "Other hosts can know the name before the container exists, and some databases store it.",
         excuses=(excuses.default_hostname,),
     ),
     Row(
         "external names",
-        "`dns: 127.0.0.1` means the host. Queries for other IPv4 `dns` servers are sent from the container, and "
-        "without `dns` from the host. Gary tries the next server after 2.6 s, and gives up after 3.9 s. An "
-        "internal network gets NXDOMAIN instead of SERVFAIL. TXT and SRV queries for a service are not forwarded.",
+        "Gary [forwards the queries](reference/networks.md#other-queries), and gives up after 3.9 s. "
+        "`dns: 127.0.0.1` means the host. An internal network gets NXDOMAIN instead of SERVFAIL. TXT and SRV queries "
+        "for a service are not forwarded.",
         "Docker's resolver waits 4 s for Gary's, and private names should not leak.",
     ),
     Row(
