@@ -38,6 +38,7 @@ ONLY_IN = {
     "matplotlib": ("simulations/plots.py",),
     "joblib": ("simulations/trials.py",),
     "cronsim": ("gary/spec/schedules.py",),
+    "pyfastcdc": ("gary/transfer/images/pieces.py",),
     "apprise": ("gary/daemon/notifications/sender_process.py",),
     "requests": ("gary/daemon/notifications/sender_process.py",),
     "dask": ("simulations/trials.py",),

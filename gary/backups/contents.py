@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+import shutil
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -14,13 +15,18 @@ from gary.volumes.errors import DataError
 
 
 def link_contents(store: Store, deployment: str, contents: Sequence[Content], directory: Path) -> None:
-    """Create ``directory`` with a hard link to each blob of ``contents``."""
+    """Create ``directory`` with a hard link to each blob of ``contents``, or a copy of one that is a delta."""
     if not all(store.is_complete(deployment, content) for content in contents):
         raise DataError("an image or uploaded file was removed from this host, which is short of disk space")
     directory.mkdir()
     for digest in {digest for content in contents for digest in store.digests(deployment, content)}:
         blob = store.path(deployment, digest)
-        os.link(blob, directory / blob.name)
+        try:
+            os.link(blob, directory / blob.name)
+        except FileNotFoundError:
+            store.check_free_space(store.size_bytes(deployment, digest))
+            with store.open(deployment, digest) as source, (directory / blob.name).open("xb") as copy:
+                shutil.copyfileobj(source, copy)
 
 
 def adopt_contents(store: Store, deployment: str, contents: Sequence[Content], directory: Path) -> None:

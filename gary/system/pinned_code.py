@@ -25,7 +25,10 @@ from collections.abc import Iterable, Sequence
 from importlib.machinery import EXTENSION_SUFFIXES, ExtensionFileLoader, ModuleSpec, SourceFileLoader
 from types import FunctionType, ModuleType
 
-PACKAGES = ("gary", "gossip", "crdt", "aiodocker", "cronsim", "cryptography", "prometheus_client")
+PACKAGES = (
+    *("gary", "gossip", "crdt"),
+    *("aiodocker", "cronsim", "cryptography", "prometheus_client", "pyfastcdc", "typing_extensions"),
+)
 """The packages to pin at the start: Gary's own, and those that only a later feature or a child process may import."""
 _TRIMMED = ("gary", "gossip", "crdt", "aiodocker", "aiohttp", "nacl", "yarl")
 """The packages in which no code reads a function's annotations or a docstring. An extension's code may do that."""

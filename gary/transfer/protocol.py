@@ -11,6 +11,10 @@ responses:
   available, with the transfers that the source waits for, so that a client detects a cycle.
 - ``check`` with a digest: an empty message, after the worker has hashed its copy and deleted it if it is corrupt.
 - ``put`` with a digest, ``size``: ``offset``, and after the client's chunks ``missing``.
+
+The receiver of a blob may offer the pieces that it has (``gary.transfer.images.pieces``). It gives their number as
+``pieces``, beside ``offset``. If the sender says ``takes_pieces`` beside ``size``, the receiver then sends their
+digests as ``data``. In place of a chunk, the sender may then send ``reuse`` with a list of their indexes.
 """
 
 from __future__ import annotations

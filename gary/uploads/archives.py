@@ -11,7 +11,7 @@ import os
 import shutil
 import stat
 import tarfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -32,7 +32,7 @@ FLUSHED_SINGLY_MAX = 64
 """
 _ROOT = "."
 
-Archive = io.FileIO | io.BytesIO
+Archive = io.RawIOBase | io.BytesIO
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,7 +99,9 @@ def remove(path: Path) -> None:
     shutil.rmtree(path)
 
 
-def write(source: IO[bytes], path: Path | str, permissions: Permissions, *, is_written: bool, flushes: bool) -> None:
+def write(
+    source: IO[bytes] | Archive, path: Path | str, permissions: Permissions, *, is_written: bool, flushes: bool
+) -> None:
     """Create the file ``path`` from ``source`` with the given owner and mode. With ``flushes``, sync it to disk."""
     with io.FileIO(path, "x") as raw, io.BufferedWriter(raw) as file:
         shutil.copyfileobj(source, file, PIECE_BYTES)
@@ -142,24 +144,37 @@ def set_permissions(path: Path | str | int, permissions: Permissions, *, is_writ
 
 
 def unpack(
-    source: Archive, path: Path, *, is_written: bool, progress: Callable[[int], None] = lambda offset: None
+    source: Archive,
+    path: Path,
+    *,
+    is_written: bool,
+    progress: Callable[[int], None] = lambda offset: None,
+    others: Sequence[Path] = (),
 ) -> None:
     """Extract the tar archive ``source`` (see ``Mount.payload``) to ``path``, sync it to disk, and close ``source``.
 
-    ``progress`` is called with the number of archive bytes processed so far.
+    ``progress`` is called with the number of archive bytes processed so far. ``others`` are trees that nobody writes,
+    newest first. A file becomes a hard link if the first of them that has its name has the same file.
     """
     directories: dict[str, Permissions] = {}
+    twins: dict[str, Sequence[Path]] = {"": others}  # Those with each directory, so that no symbolic link is followed.
     count = 0
     with open_archive(source) as archive, closing_descriptor(os.open(path.parent, os.O_DIRECTORY)) as parent:
         for count, entry in enumerate(entries(archive), 1):
             progress(entry.offset)
             target = _target(path, entry)
+            candidates = twins.get("" if entry.name == _ROOT else entry.name.rpartition("/")[0] or _ROOT, ())
+            having = (other for other in candidates if _has_same_type(_target(other, entry), entry))
             if entry.isdir():
+                if found := list(having):
+                    twins[entry.name] = found
                 os.mkdir(target, 0o700)  # noqa: PTH102 - see set_permissions
                 directories[target] = permissions_of(entry)  # Applied last, because the mode may forbid writing.
             elif entry.issym():
                 Path(target).symlink_to(entry.linkname)
                 set_permissions(target, permissions_of(entry), is_written=is_written)
+            elif (other := next(having, None)) and _is_same_file(_target(other, entry), archive, entry):
+                os.link(_target(other, entry), target, follow_symlinks=False)
             else:
                 content, flushes = content_of(archive, entry), count <= FLUSHED_SINGLY_MAX
                 write(content, target, permissions_of(entry), is_written=is_written, flushes=flushes)
@@ -172,6 +187,19 @@ def unpack(
                     os.fsync(directory)
         if count > FLUSHED_SINGLY_MAX:
             syncfs(parent)
+
+
+def _is_same_file(path: str, archive: tarfile.TarFile, entry: tarfile.TarInfo) -> bool:
+    found = os.lstat(path)
+    permissions = Permissions(found.st_uid, found.st_gid, stat.S_IMODE(found.st_mode))
+    if (found.st_size, permissions) != (entry.size, permissions_of(entry)):
+        return False
+    content = content_of(archive, entry)
+    try:
+        with io.FileIO(path) as file:
+            return all(piece == file.read(len(piece)) for piece in iter(lambda: content.read(PIECE_BYTES), b""))
+    except OSError:  # The old file is unreadable, so a new one is needed.
+        return False
 
 
 def content_of(archive: tarfile.TarFile, entry: tarfile.TarInfo) -> IO[bytes]:
@@ -199,7 +227,7 @@ def restore_permissions(source: Archive, path: Path) -> bool:
 def _has_same_type(path: str, entry: tarfile.TarInfo) -> bool:
     try:
         kind = stat.S_IFMT(os.lstat(path).st_mode)
-    except FileNotFoundError:
+    except (FileNotFoundError, PermissionError):
         return False
     return kind == (stat.S_IFDIR if entry.isdir() else stat.S_IFLNK if entry.issym() else stat.S_IFREG)
 

@@ -3,7 +3,7 @@
 A deployment has a subdirectory in each of the ``MountDirs``. A fingerprint is the hash of a container's configuration.
 Read-only uploads are named by digest, and the file ``FINGERPRINT.uses`` lists those that such containers mount. Secrets
 and configs are named ``FINGERPRINT.NUMBER`` instead, because every user of the host can see mount paths, and a short
-value could be guessed from its digest.
+value could be guessed from its digest. The read-only uploads of a deployment share equal files through hard links.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import io
 import os
 import shutil
 import threading
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
@@ -42,6 +42,7 @@ from gary.uploads.directories import MountDirs
 from gary.uploads.errors import MountError
 
 _USES = ".uses"
+_TREES = "[0-9a-f]" * 64
 _PATH_LOCK_COUNT = 64
 
 
@@ -167,7 +168,8 @@ class HostFiles:
         if path.exists():
             self._restore_tree(deployment, payload, path)
         else:
-            self._unpack(deployment, payload, path, is_written=False)
+            trees = sorted(directory.glob(_TREES), key=lambda tree: tree.lstat().st_mtime_ns, reverse=True)
+            self._unpack(deployment, payload, path, is_written=False, others=trees)
             self._verified[path] = path.lstat().st_ctime_ns
         return path
 
@@ -222,7 +224,7 @@ class HostFiles:
             elif self._store.has(deployment, each.digest) and not self._store.discard_if_damaged(
                 deployment, each.digest
             ):
-                yield io.FileIO(self._store.path(deployment, each.digest))
+                yield self._store.open(deployment, each.digest)
 
     def _check_outside(self, path: Path) -> None:
         if Path(os.path.realpath(path)).is_relative_to(self._dirs.state_dir) or self._dirs.holds(str(path)):
@@ -254,7 +256,9 @@ class HostFiles:
         _create_parents(path)
         create_empty_directory(path, user)
 
-    def _unpack(self, deployment: str, payload: Payload, path: Path, *, is_written: bool) -> None:
+    def _unpack(
+        self, deployment: str, payload: Payload, path: Path, *, is_written: bool, others: Sequence[Path] = ()
+    ) -> None:
         if payload.data is None and shutil.disk_usage(path.parent).free < payload.size_bytes + self._free_bytes:
             raise MountError(
                 f"the disk that holds {path.parent} is full; free up space, or lower the setting disk_free_mb"
@@ -262,7 +266,8 @@ class HostFiles:
         key = deployment, payload.digest
         try:
             with self.open_payload(deployment, payload) as source, atomic_create(path) as made:
-                unpack(source, made, is_written=is_written, progress=partial(self._unpacked.__setitem__, key))
+                progress = partial(self._unpacked.__setitem__, key)
+                unpack(source, made, is_written=is_written, progress=progress, others=others)
         finally:
             self._unpacked.pop(key, None)
 
@@ -271,7 +276,7 @@ class HostFiles:
             return io.BytesIO(payload.data)
         if self._store.discard_if_damaged(deployment, payload.digest):
             raise MountError("this host's copy of the upload was corrupt and will be downloaded again")
-        return io.FileIO(self._store.path(deployment, payload.digest))
+        return self._store.open(deployment, payload.digest)
 
     def _directory(self, root: Path, deployment: str) -> Path:
         directory = root / self._store.directory(deployment).name

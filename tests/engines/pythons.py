@@ -36,6 +36,7 @@ LIBRARY_TESTS = {
     ),
     ("cryptography", "pynng"): ("tests/gary/daemon", "tests/gossip/connections/test_nng_tls.py"),
     ("apprise", "requests"): ("tests/gary/daemon/notifications/test_sender_process.py",),
+    ("pyfastcdc",): ("tests/gary/transfer/test_edited_uploads.py",),
     ("pynacl",): ("tests/gary/core/access/trust",),
 }
 """The tests that exercise each group of libraries."""

@@ -29,7 +29,7 @@ from gary.core.images.spare_copies import Copies
 from gary.model.identity import NodeId, Slot, service_of
 from gary.model.image_pins import Origin
 from gary.spec import Mount, PullPolicy, RuntimeName, Service
-from gary.transfer.base import Content, Image
+from gary.transfer.base import Blob, Content, Image
 
 LOOK_S = 50.0
 """How often to check that a stored copy still exists, since a user may have deleted it."""
@@ -38,11 +38,13 @@ LOOK_S = 50.0
 class DeploymentContent:
     """The images and files of one deployment on this node.
 
-    ``items`` has a ``Download`` for each retained image or file, by key, whether or not it is present.
+    ``items`` has a ``Download`` for each retained image or file, by key, whether or not it is present. ``earlier``
+    has the files that only earlier versions use.
     """
 
     def __init__(self, here: ContentNode, deployment: Deployment) -> None:
         self.items: dict[str, Download] = {}
+        self.earlier: frozenset[Blob] = frozenset()
         self._node = here
         self._deployment = deployment
         self._copies = Copies(here, deployment)
@@ -73,6 +75,8 @@ class DeploymentContent:
             for artifact in reversed(self._artifacts)
             for content in reversed(artifact.contents)
         }
+        if not state.is_removed and (blobs := [each for each, _ in contents.values() if isinstance(each, Blob)]):
+            self.earlier = frozenset(blobs).difference(*map(blobs_of, state.services.values()))
         for key in [key for key in self.items if key not in contents]:
             self.items.pop(key).want(None)
         for key, (content, display_name) in contents.items():

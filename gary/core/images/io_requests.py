@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from gary.core.io.base import IoRequest
 from gary.core.io.upload_requests import UploadedPath
 from gary.model.identity import DeploymentId
 from gary.runtime.base import StartRequest
 from gary.spec import Mount, Pin, Service
-from gary.transfer.base import Content, Image, RegistryCredentials, Source, StreamKind, Ticket
+from gary.transfer.base import Blob, Content, Image, RegistryCredentials, Source, StreamKind, Ticket
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,10 +126,13 @@ class Keep(IoRequest[None]):
 
     ``left``: the images of just removed applications whose data is on this host. No registry has them, so they first
     get their names from the Compose file, and stay in the engine for Docker Compose.
+
+    ``earlier``: the needed files that only a deployment's earlier versions use. They may be stored as deltas.
     """
 
     needed: Mapping[DeploymentId, tuple[Content, ...] | None]
     left: tuple[tuple[DeploymentId, Image], ...] = ()
+    earlier: Mapping[DeploymentId, frozenset[Blob]] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)

@@ -149,8 +149,9 @@ class ContentManager:
         needed = self._needed()
         if is_sweep or left or needed != self._kept:
             self._kept, self._sweep_at_s = needed, now + SWEEP_S
+            earlier = {id: content.earlier for id, content in self._contents.items() if content.earlier}
             here.questions.ask(
-                Keep(needed, left),
+                Keep(needed, left, earlier),
                 lambda _: None,
                 lambda reason: here.events.tell("image", f"cannot remove unused images and files yet: {reason}"),
             )

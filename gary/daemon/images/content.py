@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from gary.daemon.images.image_cleanup import ContentCache
 
 _COUNTERS = (
-    *("sent_bytes", "received_bytes", "fetches", "fetches_failed", "sources_failed", "blobs_damaged"),
+    *("sent_bytes", "received_bytes", "reused_bytes", "fetches", "fetches_failed", "sources_failed", "blobs_damaged"),
     *("exports", "loads", "connections_refused", "couriers_started"),
     *("data_sent_bytes", "data_received_bytes", "data_passes", "data_passes_failed"),
     *("snapshot_sent_bytes", "snapshot_received_bytes", "snapshot_pulls", "snapshot_pulls_failed"),

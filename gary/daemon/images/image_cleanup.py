@@ -15,6 +15,7 @@ from contextlib import asynccontextmanager, suppress
 
 from gary.config import AgentConfig, content_ports
 from gary.core.images.io_requests import Fetch, IssueTicket, Keep, Presence
+from gary.daemon.images.upload_packer import UploadPacker
 from gary.daemon.transfer_worker import TransferWorkerProcess, checked
 from gary.runtime.errors import RuntimeFailure
 from gary.runtime.images import ImageRuntime
@@ -62,6 +63,7 @@ class ContentCache:
         self._store = Store(config.content_dir, free_bytes)
         self._runtime = runtime
         self._needed: Needed | None = None if keep is None else keep.needed
+        self._packer = UploadPacker(self._store, keep)
         self._unclaimed: dict[tuple[str, Content], float] = {}
         self._arriving: Counter[tuple[str, Content]] = Counter()
         self._held: set[str] = set()
@@ -120,6 +122,7 @@ class ContentCache:
     async def fetch(self, request: Fetch) -> None:
         """Download an image or file through the transfer worker. Call this only inside a ``protect`` block."""
         await self._run(Get(request.deployment, request.content, request.sources, request.loads))
+        self._packer.pack_soon()
 
     async def ask_worker(self, worker_request: Admit | PullData | ReceiveSnapshot) -> WorkerReport:
         """Have the transfer worker execute a request that does not touch the store: for data, or for a container."""
@@ -129,11 +132,13 @@ class ContentCache:
 
     async def keep(self, request: Keep) -> None:
         self._needed, self._held = request.needed, set(request.needed)
+        self._packer.keep = request
         await self._sweep()
 
     async def close(self) -> None:
         self._sweeping.cancel()
         await asyncio.wait({self._sweeping})
+        await self._packer.close()
         await self.worker.close()
 
     async def _run(self, worker_request: Admit | Get) -> Ticket | None:
@@ -171,6 +176,7 @@ class ContentCache:
         if self._needed is None or not self._store.root.exists():
             return
         await self._sweep_store(())
+        self._packer.pack_soon()
         if not self.worker.runs:
             deployments, wanted = await asyncio.to_thread(self._store.deployments), self._wanted()
             stored = {content for deployment in deployments for content in wanted.get(deployment) or ()}

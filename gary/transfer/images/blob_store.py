@@ -3,26 +3,36 @@
 Each deployment has a directory with one file per blob, named by its digest. A file gets that name only after it is
 verified. An image is stored as its config blob plus the layer blobs that the config lists. Deployments that use the
 same blob share one file through hard links.
+
+A large upload also has a list of its pieces, and an earlier upload may be stored as a delta (see ``packing``).
 """
 
 from __future__ import annotations
 
+import fcntl
 import hashlib
+import io
 import os
 import re
 import shutil
-from collections.abc import Collection, Iterable
-from contextlib import suppress
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from gary.system.filesystem import flush
+from gary.system.filesystem import closing_descriptor, flush
 from gary.transfer.base import Blob, Content
 from gary.transfer.errors import DiskFull, TransferFailed
 from gary.transfer.images.archives import ArchiveError, layers_of
+from gary.transfer.images.deltas import DeltaReader, base_name
 
 CONFIGURATION_BYTES_MAX = 8 * 2**20
+PACKED_BYTES_MIN = 2**20
+"""A smaller upload is always sent and stored whole."""
 SHA256 = "sha256:"
+DELTA, PIECES, NEW = ".delta", ".pieces", ".new"
+"""The suffixes of the files that ``packing`` writes."""
 
+_PART = ".part"
 _KEY = re.compile(r"(sha256:|for-)[0-9a-f]{64}")
 _DEPLOYMENT = re.compile(r"[\w-]{1,64}")
 
@@ -61,7 +71,7 @@ class Store:
         return self.directory(deployment) / digest.removeprefix(SHA256)
 
     def partial(self, deployment: str, digest: str) -> Path:
-        return self.path(deployment, digest).with_suffix(".part")
+        return self.path(deployment, digest).with_suffix(_PART)
 
     def deployments(self) -> list[str]:
         return sorted(path.name for path in self.root.glob("*") if path.is_dir() and _DEPLOYMENT.fullmatch(path.name))
@@ -71,7 +81,34 @@ class Store:
         self.directory(deployment).mkdir(0o700, exist_ok=True)
 
     def has(self, deployment: str, digest: str) -> bool:
-        return self.path(deployment, digest).exists()
+        return self.path(deployment, digest).exists() or self._size_of(deployment, digest) is not None
+
+    def open(self, deployment: str, digest: str) -> io.RawIOBase:
+        """Open a stored blob, however it is stored. A read may return fewer bytes than it asks for."""
+        path = self.path(deployment, digest)
+        with suppress(FileNotFoundError):
+            return io.FileIO(path)
+        with self.locked(deployment):
+            return io.FileIO(path) if path.exists() else DeltaReader(path.with_suffix(DELTA))
+
+    @contextmanager
+    def locked(self, deployment: str) -> Iterator[None]:
+        """Keep other threads and processes from opening or creating a delta, and from deleting a base."""
+        with closing_descriptor(os.open(self.directory(deployment), os.O_DIRECTORY)) as descriptor:
+            fcntl.flock(descriptor, fcntl.LOCK_EX)
+            try:
+                yield
+            finally:
+                fcntl.flock(descriptor, fcntl.LOCK_UN)  # A child that is just starting may share the descriptor.
+
+    def bases(self, deployment: str) -> dict[str, str]:
+        """Return the file name of each delta's base, by that of its blob. The caller must hold the lock."""
+        return {path.stem: base_name(path) for path in self.directory(deployment).glob(f"*{DELTA}")}
+
+    def _size_of(self, deployment: str, digest: str) -> int | None:
+        with suppress(FileNotFoundError), self.open(deployment, digest) as file:
+            return file.seek(0, os.SEEK_END)
+        return None
 
     def adopt(self, deployment: str, digest: str) -> bool:
         """Hard-link the blob from another deployment if needed, and return whether ``deployment`` now has it."""
@@ -103,15 +140,21 @@ class Store:
 
     def flush(self, deployment: str, content: Content) -> None:
         """Sync the blobs of ``content`` to disk, so they survive a power loss. Other nodes will rely on this copy."""
-        blobs = [self.path(deployment, digest) for digest in self.digests(deployment, content)]
-        for path in (*blobs, self.directory(deployment), self.root):
-            flush(path)
+        for digest in self.digests(deployment, content):
+            try:
+                flush(self.path(deployment, digest))
+            except FileNotFoundError:
+                if not self.has(deployment, digest):  # A delta and its base are on the disk already.
+                    raise
+        flush(self.directory(deployment))
+        flush(self.root)
 
     def size_bytes(self, deployment: str, digest: str) -> int:
         """Return how many bytes of the blob are on disk, including a partial download."""
-        for path in (self.path(deployment, digest), self.partial(deployment, digest)):
-            with suppress(FileNotFoundError):
-                return path.stat().st_size
+        if (size_bytes := self._size_of(deployment, digest)) is not None:
+            return size_bytes
+        with suppress(FileNotFoundError):
+            return self.partial(deployment, digest).stat().st_size
         return 0
 
     def spare_bytes(self) -> int:
@@ -130,9 +173,14 @@ class Store:
         """Verify a stored blob. If it is corrupt, delete it for all deployments that share it and return True."""
         if not digest.startswith(SHA256) or not self.has(deployment, digest):
             return False
-        with self.path(deployment, digest).open("rb") as file:
+        with self.open(deployment, digest) as file:
             if SHA256 + hashlib.file_digest(file, "sha256").hexdigest() == digest:
                 return False
+            if isinstance(file, DeltaReader):
+                if not self.discard_if_damaged(deployment, SHA256 + file.base_name):
+                    with self.locked(deployment):
+                        self.path(deployment, digest).with_suffix(DELTA).unlink(missing_ok=True)
+                return True
             for other in self.deployments():
                 with suppress(FileNotFoundError):
                     if os.path.samestat(os.fstat(file.fileno()), self.path(other, digest).stat()):
@@ -146,6 +194,10 @@ class Store:
     def keep(self, deployment: str, contents: Iterable[Content]) -> None:
         """Delete the deployment's blobs that are not part of ``contents``. No transfer for it may be in progress."""
         kept = {digest.removeprefix(SHA256) for content in contents for digest in self.digests(deployment, content)}
-        for path in self.directory(deployment).glob("*"):
-            if path.stem not in kept or (path.suffix and path.with_suffix("").exists()):
-                path.unlink()
+        if not self.directory(deployment).exists():
+            return
+        with self.locked(deployment):
+            kept |= {base for name, base in self.bases(deployment).items() if name in kept}
+            for path in self.directory(deployment).glob("*"):
+                if path.stem not in kept or (path.suffix == _PART and path.with_suffix("").exists()):
+                    path.unlink(missing_ok=True)

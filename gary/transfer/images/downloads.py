@@ -97,7 +97,7 @@ class Downloads:
                     self._in_progress[deployment, key] = digest
                     with self.partials.claim(deployment, digest) as partial:
                         if partial is not None:
-                            peers.get(partial, size_bytes_max(content, digest))
+                            peers.get(partial, size_bytes_max(content, digest), offers=isinstance(content, Blob))
 
             if self._store.adopt(deployment, key):
                 self._store.discard_if_damaged(deployment, key)

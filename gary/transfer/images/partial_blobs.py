@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import io
 import os
 import threading
 from collections import Counter
@@ -14,7 +15,8 @@ from typing import BinaryIO
 
 from gary.transfer.errors import Damaged, PeerFailed, TransferFailed
 from gary.transfer.images.blob_store import SHA256, Store
-from gary.transfer.protocol import CHUNK_BYTES
+from gary.transfer.images.pieces import Offer
+from gary.transfer.protocol import CHUNK_BYTES, Connection, Message
 
 KEEPALIVE_INTERVAL_S = 0.25
 """The interval at which a blocked reader wakes up, so that it can send its client a keepalive."""
@@ -43,7 +45,7 @@ class PartialBlob:
 class OpenBlob:
     """A blob that is open for reading. ``partial`` tracks the write progress if the blob is still incomplete."""
 
-    file: BinaryIO
+    file: io.RawIOBase
     size_bytes: int
     partial: PartialBlob | None = None
     attempt: int = 0
@@ -113,6 +115,13 @@ class PartialBlobs:
             partial.is_verified = True
             self.changed.notify_all()
 
+    def incoming(self, connection: Connection, message: Message, offer: Offer) -> bytes | bytearray:
+        """Return the bytes that a sender's ``data`` or ``reuse`` message stands for."""
+        is_reused = "reuse" in message
+        chunk = offer.read(message) if is_reused else connection.data(message)
+        self.count("reused_bytes" if is_reused else "received_bytes", len(chunk))
+        return chunk
+
     def _append(self, partial: PartialBlob, size_bytes: int, chunks: Iterable[bytes | bytearray]) -> bool:
         with self.store.partial(partial.deployment, partial.digest).open("a+b") as file:
             file.seek(0)
@@ -157,12 +166,12 @@ class PartialBlobs:
         """Open a blob that is stored or partly written. Return None if writing has not begun."""
         with self.changed:
             if self.store.has(deployment, digest):
-                file = self.store.path(deployment, digest).open("rb")
-                return OpenBlob(file, os.fstat(file.fileno()).st_size)
+                file = self.store.open(deployment, digest)
+                return OpenBlob(file, file.seek(0, os.SEEK_END))
             partial = self._claims.get(digest)
             if partial is None or partial.deployment != deployment or partial.size_bytes is None:
                 return None
-            file = self.store.partial(deployment, digest).open("rb")
+            file = io.FileIO(self.store.partial(deployment, digest))
             return OpenBlob(file, partial.size_bytes, partial, partial.attempt)
 
     def follow(self, blob: OpenBlob, offset: int) -> Iterator[bytes]:
@@ -173,9 +182,10 @@ class PartialBlobs:
         """
         while offset < blob.size_bytes:
             wanted = min(CHUNK_BYTES, self._readable(blob, offset))
-            chunk = os.pread(blob.file.fileno(), wanted, offset)
+            blob.file.seek(offset)
+            chunk = blob.file.read(wanted)
             if wanted and not chunk:
-                raise TransferFailed(f"file {blob.file.name} is truncated")
+                raise TransferFailed(f"a file in {self.store.root} is truncated")
             offset += len(chunk)
             yield chunk
 

@@ -11,6 +11,7 @@ from gary.transfer.base import Source
 from gary.transfer.errors import Damaged, PeerFailed, TransferFailed
 from gary.transfer.images.blob_store import SHA256
 from gary.transfer.images.partial_blobs import PartialBlob, PartialBlobs
+from gary.transfer.images.pieces import Offer
 from gary.transfer.protocol import WAIT_TIMEOUT_S, Connection, Message, dial, number, string_list
 
 CHAIN_MAX = 256
@@ -33,13 +34,16 @@ class Sources:
         self._retries = 0
         self._failures: dict[str, str] = {}
 
-    def get(self, partial: PartialBlob, size_bytes_max: int) -> None:
-        """Download one blob from the first node that delivers it. Raises ``TransferFailed`` with each node's error."""
+    def get(self, partial: PartialBlob, size_bytes_max: int, *, offers: bool) -> None:
+        """Download one blob from the first node that delivers it. Raises ``TransferFailed`` with each node's error.
+
+        With ``offers``, take what the deployment's other uploads have from those.
+        """
         while self._remaining:
             source = self._remaining[0]
             try:
                 self._connection = self._connection or dial(source.host, source.ticket, self._key, self._timeout_s)
-                self._get(self._connection, partial, size_bytes_max)
+                self._get(self._connection, partial, size_bytes_max, offers=offers)
                 return
             except PeerFailed as error:
                 partial.upstream = ()
@@ -61,29 +65,36 @@ class Sources:
             self._remaining.append(source)
         self.close()
 
-    def _get(self, connection: Connection, partial: PartialBlob, size_bytes_max: int) -> None:
+    def _get(self, connection: Connection, partial: PartialBlob, size_bytes_max: int, *, offers: bool) -> None:
         if not partial.digest.startswith(SHA256):
             self._partials.discard(partial)
         offset = self._partials.store.size_bytes(partial.deployment, partial.digest)
-        connection.send_message(get=partial.digest, offset=offset)
-        size_bytes = number(self._next_message(connection, partial), "size", size_bytes_max)
+        offer = Offer(self._partials.store, partial.deployment, size_bytes_max if offers else 0)
         try:
-            self._partials.receive(partial, size_bytes, self._chunks(connection, partial, size_bytes - offset))
+            with offer:
+                connection.send_message(get=partial.digest, offset=offset, pieces=offer.count)
+                size_bytes = number(reply := self._next_message(connection, partial), "size", size_bytes_max)
+                if reply.get("takes_pieces"):
+                    connection.send(offer.digests)
+                chunks = self._chunks(connection, partial, size_bytes - offset, offer)
+                self._partials.receive(partial, size_bytes, chunks)
         except Damaged:
-            if not offset or self._partials.store.has(partial.deployment, partial.digest):
+            if not (offset or offer.reused_bytes) or self._partials.store.has(partial.deployment, partial.digest):
                 # Ask the source to verify its copy. Report the corruption even if that fails.
                 with suppress(PeerFailed):
                     connection.send_message(check=partial.digest)
                     connection.receive_message()
                 raise
-            self._get(connection, partial, size_bytes_max)  # The part from an earlier attempt may be the corrupt one.
+            # The corrupt bytes may be this host's own, from an earlier attempt or from another upload.
+            self._get(connection, partial, size_bytes_max, offers=False)
 
-    def _chunks(self, connection: Connection, partial: PartialBlob, size_bytes: int) -> Iterator[bytearray]:
+    def _chunks(
+        self, connection: Connection, partial: PartialBlob, size_bytes: int, offer: Offer
+    ) -> Iterator[bytes | bytearray]:
         while size_bytes > 0:
-            chunk = connection.data(self._next_message(connection, partial))
+            chunk = self._partials.incoming(connection, self._next_message(connection, partial), offer)
             size_bytes -= len(chunk)
             self._has_delivered = True
-            self._partials.count("received_bytes", len(chunk))
             yield chunk
 
     def _next_message(self, connection: Connection, partial: PartialBlob) -> Message:

@@ -16,6 +16,7 @@ from gary.transfer.base import Blob, Content, Ticket
 from gary.transfer.errors import PeerFailed, TransferFailed
 from gary.transfer.images.archives import ArchiveError, ArchiveFile, read_files
 from gary.transfer.images.blob_store import SHA256, key_of
+from gary.transfer.images.pieces import receive_offer, without_offered
 from gary.transfer.protocol import (
     CHUNK_BYTES,
     WAIT_TIMEOUT_S,
@@ -32,8 +33,8 @@ def upload(
 ) -> None:
     """Upload the parts of ``content`` that the transfer worker at ``sock`` lacks, then close the socket.
 
-    ``stream`` is the output of ``docker save`` or the bytes of a blob, and is read to its end. ``progress`` is called
-    with the number of bytes sent so far. Raises ``TransferFailed``.
+    ``stream`` is the output of ``docker save`` or a seekable file with a blob, and is read to its end. ``progress`` is
+    called with the number of bytes sent so far. Raises ``TransferFailed``.
     """
     key = key_of(content)
     with closing(begin(sock, ticket, key, WAIT_TIMEOUT_S)) as connection:
@@ -41,8 +42,11 @@ def upload(
         try:
             if not isinstance(content, Blob):
                 _send_image(sender, key, read_files(stream))
-            elif sender.missing:
-                sender.put(key, content.size_bytes, _chunks(stream))
+            else:
+                for _ in range(2):  # The worker asks again if the pieces that it has reused were corrupt.
+                    if sender.missing:
+                        stream.seek(0)
+                        sender.put(key, content.size_bytes, _chunks(stream))
             while stream.read(CHUNK_BYTES):
                 pass
         except ArchiveError as error:
@@ -67,31 +71,40 @@ class _Sender:
         self.missing = string_list(connection.receive_message(), "missing")
 
     def put(self, digest: str, size_bytes: int, chunks: Iterable[bytes]) -> None:
-        self._connection.send_message(put=digest, size=size_bytes)
-        offset, position = number(self._connection.receive_message(), "offset", size_bytes), 0
-        for chunk in chunks:
-            if position + len(chunk) > size_bytes:
-                raise TransferFailed(
-                    f"cannot upload blob {digest[:19]}: it is larger than the expected {size_bytes} bytes; deploy again"
-                )
-            if wanted := chunk[max(0, offset - position) :]:
-                self._send(wanted)
-            position += len(chunk)
-        if position < size_bytes:
-            raise TransferFailed(
-                f"cannot upload blob {digest[:19]}: it has only {position} of {size_bytes} bytes; deploy again"
-            )
+        self._connection.send_message(put=digest, size=size_bytes, takes_pieces=True)
+        offset = number(reply := self._connection.receive_message(), "offset", size_bytes)
+        offered = receive_offer(self._connection, reply)
+        for chunk in filter(None, without_offered(_from_offset(digest, size_bytes, chunks, offset), offered)):
+            self._send(chunk)
         self.missing = string_list(self._connection.receive_message(), "missing")
 
-    def _send(self, chunk: bytes) -> None:
+    def _send(self, chunk: bytes | list[int]) -> None:
         try:
-            self._connection.send(chunk)
+            if isinstance(chunk, list):
+                self._connection.send_message(reuse=chunk)
+            else:
+                self._connection.send(chunk)
+                self._sent_bytes += len(chunk)
         except PeerFailed:
             self._connection.socket.settimeout(1.0)
             self._connection.receive_message()  # Raises the worker's own error message, if it sent one.
             raise
-        self._sent_bytes += len(chunk)
         self._progress(self._sent_bytes)
+
+
+def _from_offset(digest: str, size_bytes: int, chunks: Iterable[bytes], offset: int) -> Iterator[bytes]:
+    position = 0
+    for chunk in chunks:
+        if position + len(chunk) > size_bytes:
+            raise TransferFailed(
+                f"cannot upload blob {digest[:19]}: it is larger than the expected {size_bytes} bytes; deploy again"
+            )
+        yield chunk[max(0, offset - position) :]
+        position += len(chunk)
+    if position < size_bytes:
+        raise TransferFailed(
+            f"cannot upload blob {digest[:19]}: it has only {position} of {size_bytes} bytes; deploy again"
+        )
 
 
 def _send_image(sender: _Sender, key: str, found: Iterator[ArchiveFile]) -> None:

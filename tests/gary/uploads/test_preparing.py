@@ -95,6 +95,23 @@ def test_a_tree_is_shared_and_kept_until_its_last_user_is_gone(node: Node) -> No
     assert (data / "link").read_text() == "one"
 
 
+def test_read_only_uploads_share_only_equal_files(node: Node) -> None:
+    def prepare(fingerprint: str, *entries: Entry) -> Path:
+        return node.prepare(node.mount(packed(ROOT, entry("same", b"0"), *entries), read_only=True), fingerprint)
+
+    outside = node.prepare(node.mount(TREE)) / "bin"
+    link = entry("bin", type=tarfile.SYMTYPE, linkname=str(outside))
+    old = prepare("f1", entry("edited", b"1"), entry("mode"), entry("rotten", b"2"), link)
+    (old / "rotten").write_text("3")
+    inner = entry("bin", type=tarfile.DIRTYPE, mode=0o755), entry("bin/run", b"one", mode=0o750)
+    new = prepare("f2", entry("edited", b"4"), entry("mode", mode=0o600), entry("rotten", b"2"), *inner)
+    files = {path.name: path for path in new.rglob("*") if path.is_file()}
+    assert [name for name, path in files.items() if path.stat().st_nlink > 1] == ["same"]
+    assert [(tree / name).read_text() for tree in (old, new) for name in ("edited", "rotten")] == ["1", "3", "4", "2"]
+    node.files.keep("shop", {"f2"})
+    assert (new / "same").read_text() == "0"
+
+
 @pytest.mark.parametrize(
     "entries",
     [

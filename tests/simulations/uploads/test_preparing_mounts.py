@@ -7,10 +7,12 @@ from typing import Any
 
 import pytest
 
+from gary.core.images.io_requests import Keep
 from gary.runtime.base import NO_FILES
 from gary.runtime.memory import DEFAULT_CAPACITY
 from gary.spec import File, FileKind, Mount, MountType, Order, Partition, Payload, Update
 from gary.spec.replication import Replicate
+from gary.transfer.base import Blob
 from simulations.checkers.mounts import Mounts
 from simulations.cluster import Cluster
 from simulations.host import Host
@@ -76,6 +78,30 @@ def test_the_old_container_keeps_its_files_until_the_new_ones_are_there(order: O
     assert "it waits for the path site" in str(status(cluster))
     store_blob(cluster, TWO)
     assert cluster.run_until(lambda: prepared(cluster) == [TWO.digest] and runs(cluster, 1), 60.0)
+
+
+@pytest.mark.long
+def test_only_the_uploads_of_earlier_versions_may_become_deltas(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster, keeps = running(3), list[Keep]()
+    ask = cluster.transfer_service.ask
+
+    def record(host: Host, question: Any, on_done: Any) -> None:
+        keeps.extend([question] if isinstance(question, Keep) else [])
+        ask(host, question, on_done)
+
+    def is_kept(current: Payload, earlier: Payload) -> bool:
+        first, second = (Blob(each.digest, each.size_bytes) for each in (current, earlier))
+        return any(
+            ([*keep.needed.values()], [*keep.earlier.values()]) == ([(first, second)], [{second}])
+            for keep in keeps[-1:]
+        )
+
+    monkeypatch.setattr(cluster.transfer_service, "ask", record)
+    deploy(cluster, TWO)
+    store_blob(cluster, TWO)
+    assert cluster.run_until(lambda: prepared(cluster) == [TWO.digest] and is_kept(TWO, ONE), 60.0)
+    cluster.answer(cluster.hosts[0], "rollback", {"app": "shop"})
+    assert cluster.run_until(lambda: is_kept(ONE, TWO), 60.0)
 
 
 def test_a_home_node_starts_its_replica_after_a_reboot_although_no_node_has_the_initial_contents() -> None:

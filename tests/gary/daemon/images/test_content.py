@@ -26,7 +26,8 @@ from gary.daemon.images.content import HostContent
 from gary.model.errors import CommandError
 from gary.runtime.images import ImageHolder, ImageRuntime
 from gary.spec import Origin
-from gary.transfer.base import Source, Ticket
+from gary.transfer.base import Blob, Source, Ticket
+from gary.transfer.images.blob_store import digest_of
 from gary.transfer.images.upload import upload
 from gary.transfer.protocol import GREETING
 from gary.transfer.tunnel import open_tunnel
@@ -89,6 +90,14 @@ async def test_a_blob_is_uploaded_through_an_agent_fetched_and_kept_until_it_is_
         await first.keep(Keep({}))
         assert not list((tmp_path / "1/content").iterdir())
     assert not [record for record in caplog.records if record.levelname == "ERROR"]
+
+
+async def test_an_earlier_upload_shrinks_in_the_background_and_still_counts_as_stored(tmp_path: Path) -> None:
+    store, newer = Host(tmp_path / "content").holding(DATA, DATA + b"x").store, DATA + b"x"
+    async with node(tmp_path) as content:
+        await content.keep(Keep({APP: (Blob(digest_of(newer), len(newer)), BLOB)}, earlier={APP: frozenset({BLOB})}))
+        await asyncio.to_thread(until, lambda: not store.path(APP, BLOB.digest).exists())
+        assert await content.find(Find(APP, BLOB)) == STORED
 
 
 @pytest.mark.long
