@@ -23,6 +23,8 @@ from simulations import driver
 from simulations.cluster import Cluster
 from simulations.run import Run
 from simulations.scenarios.library import Overrides, find
+from simulations.timing import Timing
+from tests.benchmarks.calls import Work
 from tests.simulations.support import app, cluster_of, per_host, runs, settled
 
 pytestmark = pytest.mark.long
@@ -319,6 +321,39 @@ def test_the_work_per_container_does_not_grow_with_the_number_of_replicas():
     few, many = replica_work(24), replica_work(72)
     assert {event: grown(few[event], many[event]) for event in few} == {event: {} for event in few}
     assert many["update"]["calls"] < few["update"]["calls"]
+
+
+def calls_per_service(monkeypatch, count):
+    """Restart and remove an application on an engine that does one thing at a time, as a busy one does."""
+    cluster, free_at = cluster_of(1, 1, has_private_networks=True), [0.0]
+    (host,) = cluster.hosts
+
+    def queued_s(*_):
+        free_at[0] = max(free_at[0], cluster.clock.now) + 0.15
+        return free_at[0] - cluster.clock.now
+
+    def run(command, containers):
+        began_s = cluster.clock.now
+        assert cluster.command(host, command, {"app": "shop"}).error is None
+        cluster.run(0.3 * count + 0.5)  # The engine is never idle.
+        assert sum(each.started_at_s > began_s for each in host.agent.here.engines.containers()) == containers
+        cluster.run(2.0)
+        assert running([host], cluster) == [containers]
+
+    cluster.deploy(host, Spec("shop", tuple(Service(f"s{number}", image="img") for number in range(count))))
+    wait_for(cluster, count)
+    restart, remove = Work(), Work()
+    with monkeypatch.context() as patch:
+        patch.setattr(Timing, "start", queued_s)
+        patch.setattr(Timing, "stop", queued_s)
+        restart.add(cluster, lambda: run("restart", count), count)
+        remove.add(cluster, lambda: run("remove", 0), count)
+    return {"restart": restart.calls, "remove": remove.calls}
+
+
+def test_the_work_per_service_of_a_restart_and_a_removal_does_not_grow_with_the_number_of_services(monkeypatch):
+    few, *many = (calls_per_service(monkeypatch, count) for count in (10, 30, 100))
+    assert [grown(few, each) for each in many] == [{}, {}]
 
 
 # Caches

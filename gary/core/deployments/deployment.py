@@ -72,6 +72,9 @@ EVALUATION_INTERVAL_S = 60.0
 LARGE_PROMISES = 32
 PAUSE_PER_PROMISE_S = 0.003
 """A deployment with more than ``LARGE_PROMISES`` pauses this long per promise between routine evaluations."""
+FEW_OPERATIONS = 8
+PAUSE_PER_OPERATION_S = 0.04
+"""Any deployment pauses this long per further operation that its engine has yet to finish. The engine needs longer."""
 
 
 class Deployment:
@@ -350,7 +353,7 @@ class Deployment:
             here.replicator.look_soon(self.id)
 
     def evaluate_soon(self, now: float) -> None:
-        """Evaluate what has changed, unless the deployment is large and has just been evaluated.
+        """Evaluate what has changed, unless the deployment is large or busy, and has just been evaluated.
 
         An evaluation reads all promises, and each container start causes several on every member. Inputs that arrive
         during the pause share one evaluation, so that the work does not grow with the square of the replicas.
@@ -420,8 +423,7 @@ class Deployment:
             self.sync.consider_next_epoch(live_members(state, self.view()), now)
         self.sync.check_waiting()
         self.resting.end(wake_up)
-        promises = len(self.state.promises)
-        self._evaluations.pause(promises * PAUSE_PER_PROMISE_S if promises > LARGE_PROMISES else 0.0)
+        self._evaluations.pause(self._pause_s())
         self._news.pause(pause_for_peers_s(len(self.state.holders)))
         self._evaluate_at = wake_up.at
         self._set_alarm(min(self._evaluate_at, compare_at), now)
@@ -433,6 +435,13 @@ class Deployment:
         if self.state.sends or self._node.moves.holds_volumes(self.id):
             self._node.moves.look_soon(self.id)
         self._node.backups.look_soon(self.id)
+
+    def _pause_s(self) -> float:
+        promises, operations = len(self.state.promises), len(self.local_slots.operations.busy)
+        for_size_s = promises * PAUSE_PER_PROMISE_S if promises > LARGE_PROMISES else 0.0
+        if self.state.groups:  # The end of a lease must not wait for the engine.
+            return for_size_s
+        return for_size_s + max(0, operations - FEW_OPERATIONS) * PAUSE_PER_OPERATION_S
 
     def _set_alarm(self, at: float, now: float) -> None:
         at = max(at, now + 0.01)

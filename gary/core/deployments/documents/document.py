@@ -310,5 +310,6 @@ class Document:
             early_claims=frozenset(claim for claims, _ in early for claim in claims),
             early_slots=frozenset(slot for _, slots in early for slot in slots),
             void_lamport=max((lamport_in(raw) for raw in self._void_promises(facts)), default=0),
+            last_parts=self._state.last_parts,
         )
         return state, facts

@@ -2,7 +2,8 @@
 
 Nodes that have the same changes compute the same ``State``. The ``document`` module reads and writes it. A
 ``State`` answers questions about generations, slots and promises, and has a part for each other subject. No part refers
-back to it, so a state is freed as soon as the next one replaces it.
+back to it, so a state is freed as soon as the next one replaces it. The next one takes over the parts whose facts have
+not changed, with all that they have computed.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import islice
+from typing import TypeVar, cast
 
 from gary.core.deployments.backups.backup_records import BackupRecord, RestoreRecord
 from gary.core.deployments.backups.lineage_records import Lineage
@@ -57,6 +59,7 @@ from gary.spec.stops import is_stopped
 UNASSIGNED_MAX = 128
 """The maximum number of unassigned slots per service that are placed at a time."""
 _NUMBER = re.compile(r"[1-9][0-9]{0,8}")
+_Part = TypeVar("_Part")
 
 
 @dataclass(frozen=True)
@@ -115,20 +118,30 @@ class State:
     """The claims to slots with data that were made in format 1, when containers started without a home record."""
     early_slots: frozenset[tuple[str, Slot]] = frozenset()
     """The slots that may have written data in format 1, each with its instance."""
+    last_parts: dict[type, object] = field(default_factory=dict, compare=False, repr=False)
+    """The latest part of each type. The states of one document share this."""
+
+    def _reused(self, part: _Part) -> _Part:
+        if self.last_parts.get(type(part)) != part:
+            self.last_parts[type(part)] = part
+        return cast("_Part", self.last_parts[type(part)])
 
     @cached_property
     def versions(self) -> ServiceVersions:
-        return ServiceVersions(self.specs, self.effective, self.spec, self.services)
+        return self._reused(ServiceVersions(self.specs, self.effective, self.spec, self.services))
 
     @cached_property
     def data(self) -> SlotData:
         records = self.homes, self.moves, self.located, self.adoptions, self.groups
-        return SlotData(self.name, self.spec, self.services, self.versions, self.promises, *records)
+        promises = self.promises if self.homes or self.located else ()
+        proven = ((p.node, service_of(p.slot)) for p in promises if p.once_healthy and self.versions.is_current(p))
+        return self._reused(SlotData(self.name, self.spec, self.services, self.versions, tuple(proven), *records))
 
     @cached_property
     def network(self) -> NetworkUse:
         subnets = tuple(claim for claim in self.subnets if not self.is_gone(claim.node))
-        return NetworkUse(self._specs_in_use(), self.ranges, subnets, self.virtuals, self.addresses, self.guests)
+        claims = self.ranges, subnets, self.virtuals, self.addresses, self.guests
+        return self._reused(NetworkUse(self._specs_in_use(), *claims))
 
     @cached_property
     def updates(self) -> Updates:

@@ -19,13 +19,13 @@ from gary.spec.fillers import fillers
 
 @dataclass(frozen=True)
 class SlotData:
-    """``State.data``. The fields are those of ``State``."""
+    """``State.data``. ``proven``: see ``VolumeLocations``; empty without data. The other fields are ``State``'s."""
 
     name: str
     spec: Spec | None
     services: Mapping[str, Service]
     versions: ServiceVersions
-    promises: tuple[Promise, ...]
+    proven: tuple[tuple[NodeId, str], ...]
     homes: tuple[HomeRecord, ...]
     moves: tuple[MoveOrder, ...]
     located: tuple[Location, ...]
@@ -60,8 +60,7 @@ class SlotData:
 
     @cached_property
     def locations(self) -> VolumeLocations:
-        proven = ((p.node, service_of(p.slot)) for p in self.promises if p.once_healthy and self.versions.is_current(p))
-        return VolumeLocations(self, proven)
+        return VolumeLocations(self, self.proven)
 
     @cached_property
     def home_by_slot(self) -> Mapping[Slot, HomeRecord]:
