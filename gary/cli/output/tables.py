@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
+from itertools import zip_longest
 
-from rich import box
 from rich.cells import cell_len
-from rich.console import Console, ConsoleOptions, Group, RenderableType
-from rich.table import Table
+from rich.console import Console, ConsoleOptions, RenderResult
+from rich.segment import Segment
 from rich.text import Text
 
 from gary.cli.output.escaping_console import escaped
@@ -40,7 +40,7 @@ class TextTable:
         assert len(cells) == len(self._headings)
         self._rows.append([_lines(cell) for cell in cells])
 
-    def __rich_console__(self, console: Console, options: ConsoleOptions) -> Iterator[RenderableType]:
+    def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
         wanted = [self._width(index) for index in range(len(self._headings))]
         shown = [index for index, heading in enumerate(self._headings) if heading not in self._spare]
         for keeps_words in (True, False):
@@ -55,7 +55,13 @@ class TextTable:
                 shown.append(index)
                 free_width -= minimum[index] + GAP
         shown.sort()
-        yield self._grid(shown, None if free_width < 0 else _widened(minimum, wanted, shown, free_width))
+        if free_width < 0:  # Even the mandatory columns do not fit, so any of them may be broken across lines.
+            minimum, free_width = [1] * len(wanted), options.max_width + GAP - (1 + GAP) * len(shown)
+        widths = _widened(minimum, wanted, shown, free_width)
+        yield from _row(console, [([Text(self._headings[index], "bold")], widths[index]) for index in shown])
+        yield Segment(("-" if options.ascii_only else "─") * (sum(widths[index] + GAP for index in shown) - GAP) + "\n")
+        for row in self._rows:
+            yield from _row(console, [(row[index], widths[index]) for index in shown])
         if left_out := [heading for index, heading in enumerate(self._headings) if index not in shown]:
             yield Text(f"(terminal too narrow for {', '.join(left_out)})", "dim")
 
@@ -71,17 +77,23 @@ class TextTable:
         words = (word for row in self._rows for line in row[index] for word in line.plain.split())
         return max(PROSE_WIDTH_MIN, cell_len(heading), *map(cell_len, words if keeps_words else ()))
 
-    def _grid(self, shown: Sequence[int], widths: Sequence[int] | None) -> Table:
-        """Build the Rich table from the columns whose indexes are in ``shown``.
 
-        ``widths`` is None if even the mandatory columns do not fit. Rich then breaks their cells across lines.
-        """
-        grid = Table(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False, header_style="bold")
-        for index in shown:
-            grid.add_column(Text(self._headings[index]), overflow="fold", width=widths[index] if widths else None)
-        for row in self._rows:
-            grid.add_row(*(Group(*row[index]) for index in shown))
-        return grid
+def _row(console: Console, cells: Sequence[tuple[Sequence[Text], int]]) -> Iterator[Segment]:
+    """Render each cell's lines at its width. Rich's own table measures them again, and takes ten times as long."""
+    columns = [[part for line in lines for part in _wrapped(console, line, width)] for lines, width in cells]
+    for parts in list(zip_longest(*columns)) or [()]:
+        spaces = 0
+        for part, (_, width) in zip(parts, cells, strict=False):
+            if part:
+                yield Segment(" " * spaces)
+                yield from Segment.apply_style(part.render(console), console.get_style(part.style or "none"))
+                spaces = -part.cell_len
+            spaces += width + GAP
+        yield Segment.line()
+
+
+def _wrapped(console: Console, line: Text, width: int) -> Iterable[Text]:
+    return [line] if line.cell_len <= width else line.wrap(console, width, overflow="fold")
 
 
 def _lines(cell: str | Text | Sequence[str | Text]) -> list[Text]:
