@@ -5,6 +5,7 @@ A deployment's events are shared only between its members. All other events are 
 
 from __future__ import annotations
 
+from collections.abc import Container, Iterable
 from functools import partial
 from math import isfinite
 from typing import TYPE_CHECKING
@@ -33,7 +34,10 @@ async def events(here: CommandedNode, command: Command[EventRow], deployment: De
     """Send the past events of all live nodes, or of a deployment, by time. With ``follow``, keep sending new ones."""
     app, alive = "" if deployment is None else deployment.name, here.cluster.alive
     nodes = sorted(alive) if deployment is None else deployment.state.holders
-    others, found = [node for node in nodes if node in alive and node != here.node], _past(here, "", app)
+    others, found = (
+        [node for node in nodes if node in alive and node != here.node],
+        _rows(here, here.events.past, "", app),
+    )
     for node, answer in (await ask_all(here, others, ops.LOCAL_EVENTS, {"app": app})).items():
         found += _events_in(node, answer)
     for event in sorted(found, key=lambda event: event["at"]):
@@ -49,15 +53,15 @@ async def local_events(here: CommandedNode, command: Command[EventRow]) -> Local
     if command["follow"]:
         command.responder.item({})
         await _follow(here, command, command.asker, command["app"])
-    return {"events": _past(here, command.asker, command["app"])}
+    return {"events": _rows(here, here.events.past, command.asker, command["app"])}
 
 
 async def _follow(here: CommandedNode, command: Command[EventRow], asker: NodeId, app: str) -> None:
     """Send this node's new events until the command is cancelled."""
 
     def send(event: Event) -> None:
-        if _should_send(here, event, asker, app):
-            command.send(_item(here, event))
+        for row in _rows(here, [event], asker, app):
+            command.send(row)
 
     here.events.listeners.append(send)
     await Future[None](partial(here.events.listeners.remove, send))
@@ -75,18 +79,19 @@ async def _follow_node(here: CommandedNode, command: Command[EventRow], node: No
             raise
 
 
-def _past(here: CommandedNode, asker: NodeId, app: str) -> list[EventRow]:
-    return [_item(here, event) for event in here.events.past if _should_send(here, event, asker, app)]
+def _rows(here: CommandedNode, events: Iterable[Event], asker: NodeId, app: str) -> list[EventRow]:
+    """Return the events that match the ``app`` filter, and that the requesting node ``asker``, if any, may see."""
+    matching = [event for event in events if not app or event.deployment == app]
+    if asker:
+        visible = {"", *_names_known_to(here, asker, {event.deployment for event in matching})}
+        matching = [event for event in matching if event.deployment in visible]
+    return [_item(here, event) for event in matching]
 
 
-def _should_send(here: CommandedNode, event: Event, asker: NodeId, app: str) -> bool:
-    """Whether ``event`` matches the ``app`` filter, and the requesting node ``asker``, if any, may see it."""
-    if app and event.deployment != app:
-        return False
-    if not asker or not event.deployment:
-        return True
-    deployment = here.deployments.get(here.enrolment.id_of(event.deployment))
-    return deployment is not None and is_peer(deployment, asker)
+def _names_known_to(here: CommandedNode, asker: NodeId, names: Container[str]) -> set[str]:
+    """Compare names, because finding an ID takes a slow hash. A deployment of a former cluster may have the same."""
+    named = [deployment for deployment in here.deployments.values() if deployment.name in names]
+    return {each.name for each in named} - {each.name for each in named if not is_peer(each, asker)}
 
 
 def _item(here: CommandedNode, event: Event) -> EventRow:

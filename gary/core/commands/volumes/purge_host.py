@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import islice
 from typing import TYPE_CHECKING
 
 from gary.core.commands.command import Command
@@ -77,7 +78,9 @@ async def _other_data(here: CommandedNode, id: DeploymentId, found: HostData, ap
     own = {*(each.name for each in found.created), *stored_names(found.groups)}
     present = own.union(each.name for some in (await here.volumes.look()).found.values() for each in some)
     prefixes = {prefix for name in present for prefix, key in splits_of(name) if key in sources}
-    applications.update(each for each in prefixes | {state.name} if each and here.enrolment.id_of(each) == id)
+    if not applications:  # Each name takes a slow hash, and many applications may have a volume with the same key.
+        candidates = filter(None, (state.name, *sorted(prefixes)))
+        applications.update(islice((each for each in candidates if here.enrolment.id_of(each) == id), 1))
     prefix = f"{min(applications, default='')}_"
     names = {prefix + each if prefix + each in present else each for each in sources} - own
     kept = {name: NOT_CREATED if name in present else "it is a bind mount" for name in sorted(names)}

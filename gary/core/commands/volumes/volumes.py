@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from gary.core.commands.command import Command, failing_as
@@ -10,6 +10,7 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.replication.stores import is_store_name, list_stores, remove_store
 from gary.core.commands.volume_names import names_of
+from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.volumes.data_places import all_copies, stored_data, where
 from gary.core.deployments.volumes.run_volumes import run_data_on
@@ -62,10 +63,16 @@ async def _remove_volume(here: CommandedNode, name: str) -> None:
 
 def _rows(here: CommandedNode, seen: VolumesSeen) -> Iterable[tuple[Volume, VolumeRow]]:
     """Yield each volume that Gary created, with its table row. Other volumes on the same engine are skipped."""
+    mounting: dict[str, list[Deployment]] = {}
+    for _, each in sorted(here.deployments.items()):
+        for name in {name for service in each.state.services.values() for name in volume_names(each.name, service)}:
+            mounting.setdefault(name, []).append(each)
+    homes = (home for id in here.retained_data.deployments for home in here.retained_data.of(id))
+    retained = {source for home in homes if not home.node for source in home.sources}
     for runtime, volumes in sorted(seen.found.items()):
         for volume in volumes:
             if volume.is_garys and (volume.labels is not None or _is_known(here, volume)):
-                yield volume, _row(here, runtime, volume)
+                yield volume, _row(here, runtime, volume, mounting.get(volume.name, ()), retained)
 
 
 def _is_known(here: CommandedNode, volume: Volume) -> bool:
@@ -79,10 +86,14 @@ def _is_known(here: CommandedNode, volume: Volume) -> bool:
     return volume.name in names_of(sources, volume.application)
 
 
-def _row(here: CommandedNode, runtime: str, volume: Volume) -> VolumeRow:
-    """A volume's labels name the application that has created it. Another one may use it now."""
+def _row(
+    here: CommandedNode, runtime: str, volume: Volume, others: Sequence[Deployment], retained: Container[str]
+) -> VolumeRow:
+    """A volume's labels name the application that has created it. The ``others`` that mount it may use it now.
+
+    ``retained``: the mount sources that removed applications have left on this host.
+    """
     own = here.deployments.get(_deployment_of(here, volume))
-    others = (each for _, each in sorted(here.deployments.items()) if _mounts(each.state, volume))
     needs = ((each, slots_needing(each.state, here.node, volume)) for each in filter(None, (own, *others)))
     deployment, slots = next((need for need in needs if need[1]), (own, []))
     name = "" if deployment is None else deployment.name
@@ -97,22 +108,16 @@ def _row(here: CommandedNode, runtime: str, volume: Volume) -> VolumeRow:
         "anonymous": volume.is_anonymous,
         "in_use": volume.in_use,
         "needed_by": slots,
-        "is_newest": bool(slots) or volume.name in of_runs or _is_retained(here, volume),
+        "is_newest": bool(slots) or volume.name in of_runs or volume.name in retained or _is_retained(here, volume),
     }
 
 
-def _mounts(state: State, volume: Volume) -> bool:
-    return any(volume.name in volume_names(state.name, service) for service in state.services.values())
-
-
 def _is_retained(here: CommandedNode, volume: Volume) -> bool:
-    """Whether a removed application would continue with this volume."""
+    """Whether the removed application that has created this volume would continue with it."""
     own, slot = _deployment_of(here, volume), volume.labels.slot if volume.labels and volume.is_anonymous else None
     return any(
-        volume.name in (names_of(home.sources, volume.application) if id == own else home.sources)
-        or (id == own and home.slot == slot)
-        for id in here.retained_data.deployments
-        for home in here.retained_data.of(id)
+        volume.name in names_of(home.sources, volume.application) or home.slot == slot
+        for home in here.retained_data.of(own)
         if not home.node
     )
 

@@ -67,6 +67,7 @@ class _Search:
         self._own = own
         self._sought = sought
         self._policy = here.advertising.room().policy
+        self._names: dict[DeploymentId, str] | None = None
 
     def is_busy(self) -> bool:
         """Whether an export of the data is running."""
@@ -200,8 +201,12 @@ class _Search:
         here = self._node
         if stores := [saved.store for saved in here.replicator.removed_groups(id).values() if saved.has_store]:
             return stores[0].application
-        names = (name for each in (await here.tasks.io(SurveyEngine())).volumes for name, _ in splits_of(each.name))
-        return next((name for name in names if here.enrolment.id_of(name) == id), "")
+        if self._names is None:
+            volumes = (await here.tasks.io(SurveyEngine())).volumes
+            names = {name for each in volumes for name, _ in splits_of(each.name)}
+            names -= {each.name for each in here.deployments.values() if each.id not in here.tombstones}
+            self._names = {here.enrolment.id_of(name): name for name in names}
+        return self._names.get(id, "")
 
 
 def _total(usages: Sequence[DataUsage]) -> DataUsage:
