@@ -67,5 +67,5 @@ class Replies:
 def _size_bytes(item: Mapping[str, object]) -> int:
     """Estimate the size of a stream item. Items are flat, except for a ``batch`` and a failure's log ``lines``."""
     lines = item.get("batch") or item.get("lines")
-    nested = sum(map(_size_bytes, lines)) if isinstance(lines, list) else 0
-    return ITEM_BYTES + nested + sum(len(value) for value in item.values() if isinstance(value, str))
+    flat = [item, *lines] if isinstance(lines, list) else [item]
+    return ITEM_BYTES * len(flat) + sum([len(it) for each in flat for it in each.values() if type(it) is str])

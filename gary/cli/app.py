@@ -13,7 +13,7 @@ from gary.cli.exit_codes import BAD_INPUT, fail
 from gary.cli.options import CHOICE
 from gary.cli.suggestions import Commands
 from gary.cli.terminal import print_stdout, suggesting
-from gary.config import CONTEXT_VARIABLE, HOST_VARIABLE, default_socket
+from gary.system.default_paths import CONTEXT_VARIABLE, HOST_VARIABLE, default_socket
 from gary.text.shell_commands import shell_command
 
 _LINUX_COMMANDS = ("agent", "demo")

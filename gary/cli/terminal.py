@@ -1,7 +1,7 @@
 """All output of the CLI and the simulator: results on stdout, messages on stderr, JSON and confirmation prompts.
 
 Any text may come from a file, an engine, an argument or another node, so every function here escapes what it prints.
-One string is one line: a newline in it is escaped too. Only ``container_printer`` passes text through.
+One string is one line: a newline in it is escaped too. Only ``print_container_lines`` passes text through.
 
 Colours, live displays and line wrapping are used only in a terminal.
 """
@@ -15,7 +15,7 @@ import json
 import os
 import sys
 import threading
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextvars import ContextVar, copy_context
 from typing import TYPE_CHECKING, TextIO
 
@@ -119,11 +119,16 @@ def _printable_json(line: str) -> str:
     return "".join(char if char.isprintable() else json.dumps(char)[1:-1] for char in line)
 
 
-def container_printer(prefix: str, colour: int) -> Callable[[str], None]:
-    """Return a function that prints a container's line unchanged. In a terminal, ``prefix`` has the ANSI ``colour``."""
+def coloured_prefix(prefix: str, colour: int) -> str:
+    """Return ``prefix`` for a container's lines. In a terminal, it has the ANSI ``colour``."""
     is_coloured = sys.stdout.isatty() and not os.environ.get("NO_COLOR")
-    start = f"\x1b[{colour}m{printable(prefix)}\x1b[0m" if is_coloured else printable(prefix)
-    return lambda line: _write(sys.stdout, [start + line])
+    return f"\x1b[{colour}m{printable(prefix)}\x1b[0m" if is_coloured else printable(prefix)
+
+
+def print_container_lines(lines: Sequence[str]) -> None:
+    """Print a container's lines unchanged, with one write."""
+    if lines:
+        _write(sys.stdout, ["\n".join(lines)])
 
 
 def _write(stream: TextIO, lines: Iterable[str], end: str = "\n") -> None:

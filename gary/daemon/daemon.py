@@ -641,14 +641,17 @@ class Daemon:
         agent = self._agent
         assert agent is not None
         try:
-            chunks = _log_chunks(self._runtimes[effect.runtime], effect)
+            chunks, turn_bytes = _log_chunks(self._runtimes[effect.runtime], effect), 0
             async with aclosing(chunks):
                 async for chunk in chunks:
                     for start in range(0, len(chunk.data), LOG_PIECE_BYTES):
                         piece = chunk.data[start : start + LOG_PIECE_BYTES]
                         effects = agent.logged(effect.stream, (chunk.stream, piece), self._loop.time(), chunk.at_ns)
                         self._perform(effects)
-                        await self._wait_for_log_readers(effect.stream, effects)
+                        turn_bytes += len(piece)
+                        if effects or turn_bytes >= LOG_PIECE_BYTES:  # With times, each line is a chunk.
+                            await self._wait_for_log_readers(effect.stream, effects)
+                            turn_bytes = 0
         except RuntimeFailure as error:
             line = f"gary: {error}\n".encode()
             self._perform(agent.logged(effect.stream, ("stderr", line), self._loop.time()))

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Iterator
 from typing import Final
 
 STDOUT: Final = 1
 STDERR: Final = 2
 HEADER_BYTES: Final = 8
+_HEADER: Final = struct.Struct(">B3xI")
 
 
 class Frames:
@@ -28,14 +30,16 @@ class Frames:
 
     def feed(self, data: memoryview) -> Iterator[tuple[int, memoryview]]:
         """Yield ``STDOUT`` or ``STDERR`` with each piece of output in ``data``."""
-        while data:
-            count = self._missing_bytes or HEADER_BYTES - len(self._header)
-            piece, data = data[:count], data[count:]
+        at, end = 0, len(data)
+        while at < end:
             if self._missing_bytes:
+                piece = data[at : at + self._missing_bytes]
+                at += len(piece)
                 self._missing_bytes -= len(piece)
                 yield self._stream, piece
                 continue
-            self._header += piece
-            if len(self._header) == HEADER_BYTES:
-                self._stream = STDOUT if self._header[0] == STDOUT else STDERR
-                self._missing_bytes, self._header = int.from_bytes(self._header[4:]), b""
+            start, at = at, at + HEADER_BYTES - len(self._header)
+            self._header += data[start:at]
+            if at <= end:
+                (stream, self._missing_bytes), self._header = _HEADER.unpack(self._header), b""
+                self._stream = STDOUT if stream == STDOUT else STDERR

@@ -17,20 +17,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 import gossip
-from gary.config import (
-    PROFILES,
-    AgentConfig,
-    ControlSocket,
-    advertised_address,
-    decode,
-    default_socket,
-    encode,
-    nearest_socket,
-    resolve,
-    with_bind,
-)
+from gary.config import PROFILES, AgentConfig, ControlSocket, advertised_address, decode, encode, resolve, with_bind
 from gary.daemon.log_format import configure_logging
 from gary.model.errors import ConfigError
+from gary.system.default_paths import default_socket, nearest_socket
 from gary.text.host_and_port import join_address, split_address
 from tests.examples import examples
 

@@ -8,8 +8,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from gary.config import expanded, user_config_dir
 from gary.model.errors import GaryError
+from gary.system.default_paths import expanded, user_config_dir
 from gary.text.shell_commands import shell_command
 from gary.text.text_files import TextFileError, read_text
 

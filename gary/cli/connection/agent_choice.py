@@ -12,8 +12,8 @@ from gary.cli.connection.client import Client
 from gary.cli.connection.contexts import load_contexts
 from gary.cli.exit_codes import AgentUnreachable, BadInput
 from gary.cli.terminal import print_stderr
-from gary.config import CONTEXT_VARIABLE, HOST_VARIABLE, default_socket
 from gary.protocol import operations as ops
+from gary.system.default_paths import CONTEXT_VARIABLE, HOST_VARIABLE, default_socket
 from gary.text.shell_commands import shell_command
 
 ENABLED_SERVICE = "/etc/systemd/system/multi-user.target.wants/gary.service"

@@ -14,7 +14,7 @@ import socket
 import stat
 import time
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -24,12 +24,12 @@ from gary.cli.access.key_file import load_key
 from gary.cli.connection.http_response import HttpResponse
 from gary.cli.connection.socket_reader import SocketReader
 from gary.cli.exit_codes import AgentUnreachable, BadInput
-from gary.config import SHARED_SOCKET, SOCKET_NAME
 from gary.core.client.local_agent import reply_in
 from gary.core.client.operator import Operator
 from gary.model.errors import CommandError, ErrorCode, error_in
 from gary.protocol import operations as ops
 from gary.protocol.operations import OPERATIONS, Operation, Trait
+from gary.system.default_paths import SHARED_SOCKET, SOCKET_NAME
 from gary.text.printable import is_utf8
 from gary.text.shell_commands import shell_command
 
@@ -41,11 +41,12 @@ if TYPE_CHECKING:
 
 ANSWER_TIMEOUT_S = 120.0
 
-SUMMARIES_AT_ONCE = 8
+REQUESTS_AT_ONCE = 8
 ITEMS_KEPT = 256
 """How many items of a stream remain for ``check_responses``."""
 MISREADINGS = (LookupError, TypeError, AttributeError, ValueError)
 """What code raises if a field of a response is missing or has another type."""
+_NOT_JSON = "the agent's response is not valid JSON"
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -56,14 +57,16 @@ class Client:
 
     Commands for other nodes are signed with the operator key in ``key_file``. ``response_timeout_s`` overrides the
     default timeout. Every method may raise ``CommandError``, ``AgentUnreachable``, ``UnusableKey`` or ``BadInput``.
+    A stream calls ``before_waiting`` when it has yielded all the items that have arrived.
     """
 
     def __init__(self, socket_path: Path, key_file: Path, response_timeout_s: float | None = None) -> None:
+        self.before_waiting: Callable[[], None] = lambda: None
         self._response_timeout_s = response_timeout_s
         self._socket_path = socket_path
         self._received: dict[tuple[Operation, object], deque[object]] = {}
         self._operator = Operator(
-            lambda: load_key(key_file), os.urandom, time.time, self._request_local, _parallel_map, time.sleep
+            lambda: load_key(key_file), os.urandom, time.time, self._request_local, parallel_map, time.sleep
         )
 
     @property
@@ -151,9 +154,14 @@ class Client:
         fields, streams = operation.fields_in("body"), Trait.STREAMS in operation.traits
         body = {field.name: arguments[field.name] for field in fields if arguments.get(field.name) is not None}
         timeout_s = self._response_timeout_s or (None if streams else ANSWER_TIMEOUT_S)
-        with self._request(operation.method, url, json.dumps(body).encode() if fields else b"", timeout_s) as response:
-            lines = response.lines() if streams else [response.read()]
-            yield from self._all_noted(operation, arguments, map(_checked, map(decoded, lines)))
+        content, kept = json.dumps(body).encode() if fields else b"", self._kept(operation, arguments)
+        with contextlib.closing(self._request(operation, url, content, timeout_s)) as arriving:
+            for lines in arriving:
+                for item in map(_checked, _all_decoded(lines)):
+                    kept.append(item)
+                    yield item
+                if streams:
+                    self.before_waiting()
 
     def _noted(self, operation: Operation, arguments: Mapping[str, Any], item: T) -> T:
         self._kept(operation, arguments).append(item)
@@ -169,20 +177,23 @@ class Client:
         count = ITEMS_KEPT if Trait.STREAMS in operation.traits else 1
         return self._received.setdefault((operation, arguments.get("app")), deque(maxlen=count))
 
-    @contextlib.contextmanager
-    def _request(self, method: str, url: str, content: bytes, timeout_s: float | None) -> Iterator[HttpResponse]:
+    def _request(
+        self, operation: Operation, url: str, content: bytes, timeout_s: float | None
+    ) -> Generator[list[bytes], None, None]:
+        """Yield the JSON texts of the response. Those that arrive together are in one list."""
+        headers = {"Content-Type": "application/json"} if content else {}
         with contextlib.closing(UnixConnection(self.socket_path, timeout_s)) as connection:
             try:
                 connection.connect()
             except OSError as error:
                 raise self._connect_error(error) from error
             try:
-                connection.request(method, url, content, {"Content-Type": "application/json"} if content else {})
+                connection.request(operation.method, url, content, headers)
                 response = connection.getresponse()
                 if response.status >= 400:
                     _checked(decoded(response.read()))
                     raise CommandError(ErrorCode.INTERNAL, f"the agent returned HTTP status {response.status}")
-                yield response
+                yield from response.lines() if Trait.STREAMS in operation.traits else [[response.read()]]
             except TimeoutError as error:
                 message = f"the agent did not respond within {timeout_s:g} s"
                 raise CommandError(ErrorCode.TIMEOUT, message, "check the agent's log") from error
@@ -215,13 +226,13 @@ def _check_utf8(value: object, place: str = "") -> None:
             _check_utf8(item, place)
 
 
-def _parallel_map(function: Callable[[T], R], values: Sequence[T]) -> Iterable[R]:
+def parallel_map(function: Callable[[T], R], values: Sequence[T]) -> list[R]:
     """Apply ``function`` to each value in a thread pool, and return the results in order."""
-    if not values:
-        return ()
+    if len(values) < 2:
+        return list(map(function, values))
     from concurrent.futures import ThreadPoolExecutor  # Imported late, because it loads ``logging``.
 
-    with ThreadPoolExecutor(SUMMARIES_AT_ONCE) as pool:
+    with ThreadPoolExecutor(REQUESTS_AT_ONCE) as pool:
         return list(pool.map(function, values))
 
 
@@ -297,13 +308,19 @@ def _permission_denied(path: Path) -> AgentUnreachable:
 
 def decoded(text: bytes) -> Any:
     """Return the JSON object in ``text``. Its type is that of the operation's reply."""
+    return _all_decoded([text])[0]
+
+
+def _all_decoded(texts: Sequence[bytes]) -> list[Any]:
     try:
-        value = json.loads(text.decode())
+        values: list[Any] = json.loads(f"[{b','.join(texts).decode()}]")
     except ValueError as error:
-        raise CommandError(ErrorCode.INTERNAL, "the agent's response is not valid JSON") from error
-    if not isinstance(value, dict):
+        raise CommandError(ErrorCode.INTERNAL, _NOT_JSON) from error
+    if len(values) != len(texts):
+        raise CommandError(ErrorCode.INTERNAL, _NOT_JSON)
+    if not all(isinstance(value, dict) for value in values):
         raise CommandError(ErrorCode.INTERNAL, "the agent's response is not a JSON object")
-    return value
+    return values
 
 
 def _checked(answer: Mapping[str, Any]) -> Mapping[str, Any]:

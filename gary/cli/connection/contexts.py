@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Final
 
 from gary.cli.exit_codes import BadInput
-from gary.config import user_config_dir
 from gary.model.errors import CommandError, ErrorCode
+from gary.system.default_paths import user_config_dir
 from gary.text.text_files import TextFileError, is_missing, read_text
 
 DEFAULT_NAME: Final = "default"

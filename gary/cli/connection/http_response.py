@@ -40,14 +40,14 @@ class HttpResponse:
         """Return the whole body."""
         return b"".join(self._pieces())
 
-    def lines(self) -> Iterator[bytes]:
-        """Yield the lines of the body as they arrive."""
+    def lines(self) -> Iterator[list[bytes]]:
+        """Yield the lines of the body as they arrive. Those that arrive together are in one list."""
         rest = b""
         for piece in self._pieces():
             *lines, rest = (rest + piece).split(b"\n")
-            yield from lines
+            yield lines
         if rest:
-            yield rest
+            yield [rest]
 
     def _pieces(self) -> Iterator[bytes]:
         if not self._is_chunked:

@@ -13,7 +13,7 @@ from gary.cli.connection.client import Client
 from gary.cli.exit_codes import BadInput
 from gary.cli.options import AsJson, Follow, client, split_source
 from gary.cli.subcommands import subcommand
-from gary.cli.terminal import print_json, print_stderr
+from gary.cli.terminal import print_container_lines, print_json, print_stderr
 from gary.cli.times import parse_time_s
 from gary.core.commands.node_names import listed
 from gary.model.errors import CommandError, ErrorCode
@@ -84,11 +84,15 @@ def logs(
     window = _window(since, until)
     options = {"tail": tail, "timestamps": timestamps, **window}
     printer, name = _Printer(has_timestamps=timestamps, as_json=as_json), application(agent, source)
-    if previous:
-        items = _log_items(agent, name, previous=True, **options)
-        left_out = _print_previous(items, name, printer, is_filtered=bool(window))
-    else:
-        left_out = _print_current(_log_items(agent, name, follow=follow, **options), printer)
+    agent.before_waiting = printer.flush
+    try:
+        if previous:
+            items = _log_items(agent, name, previous=True, **options)
+            left_out = _print_previous(items, name, printer, is_filtered=bool(window))
+        else:
+            left_out = _print_current(_log_items(agent, name, follow=follow, **options), printer)
+    finally:
+        printer.flush()
     if window and left_out:
         message = f"the logs of {listed(left_out)} are missing"
         raise CommandError(ErrorCode.UNAVAILABLE, message, "to see all lines, omit --since and --until")
@@ -108,7 +112,10 @@ def _window(since: str | None, until: str | None) -> dict[str, float]:
 
 
 class _Printer:
-    """Prints log lines with their prefixes. It warns once about each replica whose lines lack the requested time."""
+    """Prints log lines with their prefixes. It warns once about each replica whose lines lack the requested time.
+
+    Lines wait for ``flush``, or for a ``note`` that must follow them.
+    """
 
     def __init__(self, *, has_timestamps: bool, as_json: bool) -> None:
         from gary.cli.containers.log_prefixes import Prefixes
@@ -117,16 +124,25 @@ class _Printer:
         self._has_timestamps = has_timestamps
         self._prefixes = Prefixes()
         self._undated: set[str] = set()
+        self._waiting: list[str] = []
+
+    def flush(self) -> None:
+        lines, self._waiting = self._waiting, []
+        print_container_lines(lines)
+
+    def note(self, message: str) -> None:
+        self.flush()
+        print_stderr(message)
 
     def line(self, item: "LogLine | FailureLine", text: str) -> None:
         slot = item["slot"]
         if self._has_timestamps and "timestamp" not in item and slot not in self._undated:
             self._undated.add(slot)
-            print_stderr(f"warning: lines of {slot} have no timestamps: its runtime does not record them")
+            self.note(f"warning: lines of {slot} have no timestamps: its runtime does not record them")
         if self.as_json:
             print_json(item)
             return
-        self._prefixes.show(slot, f"{item['timestamp']} {text}" if "timestamp" in item else text)
+        self._waiting.append(self._prefixes.of(slot) + (f"{item['timestamp']} {text}" if "timestamp" in item else text))
 
 
 def _print_current(items: Iterator["LogsItem"], printer: _Printer) -> list[str]:
@@ -135,13 +151,13 @@ def _print_current(items: Iterator["LogsItem"], printer: _Printer) -> list[str]:
     for item in items:
         if "unavailable" in item:
             left_out[item["slot"]] = None
-            print_stderr(f"warning: skipping {item['slot']} on {item['node_name']}: {item['unavailable']}")
+            printer.note(f"warning: skipping {item['slot']} on {item['node_name']}: {item['unavailable']}")
         elif "line" in item:
             printer.line(item, item["line"])
         elif "lost" in item and printer.as_json:
             print_json(item)
         elif "lost" in item:
-            print_stderr(f"({item['lost']} log lines were dropped in transit)")
+            printer.note(f"({item['lost']} log lines were dropped in transit)")
     return list(left_out)
 
 
@@ -153,8 +169,8 @@ def _print_previous(items: Iterator["LogsItem"], source: str, printer: _Printer,
     from gary.cli.containers import failed_container_logs
 
     items, again = itertools.tee(items)
-    for failure in failed_container_logs.previous(items, source, print_stderr, is_filtered=is_filtered):
-        print_stderr(failed_container_logs.heading(failure))
+    for failure in failed_container_logs.previous(items, source, printer.note, is_filtered=is_filtered):
+        printer.note(failed_container_logs.heading(failure))
         for line in failed_container_logs.lines(failure):
             printer.line(line, failed_container_logs.text(line))
     return [item.get("slot") or item["node_name"] for item in again if "unavailable" in item]

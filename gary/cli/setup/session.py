@@ -28,8 +28,8 @@ from gary.cli.terminal import (
     progress_message,
     show,
 )
-from gary.config import CONTEXT_VARIABLE
 from gary.model.errors import CommandError, ErrorCode, GaryError
+from gary.system.default_paths import CONTEXT_VARIABLE
 
 T = TypeVar("T")
 

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
 from gary.cli.application_names import is_application
-from gary.cli.connection.client import SUMMARIES_AT_ONCE
+from gary.cli.connection.client import parallel_map
 from gary.cli.status.host_loss_output import address_change
 from gary.cli.status.problems_output import lost_lines, silent_ids
 from gary.core.client.what_if.addresses import AddressOutcome, AddressPrediction, predict_addresses
@@ -129,8 +128,7 @@ def cluster_facts(call: Call, listing: PsReply | None = None) -> ClusterFacts:
             return f"{name} is left out: {why}"
 
     listing = listing or call(ops.PS)
-    with ThreadPoolExecutor(SUMMARIES_AT_ONCE) as pool:
-        found = list(pool.map(facts_of, [row["name"] for row in listing["deployments"] if is_application(row)]))
+    found = parallel_map(facts_of, [row["name"] for row in listing["deployments"] if is_application(row)])
     left_out = [*(each for each in found if isinstance(each, str)), *lost_lines(listing), *unlisted_lines(listing)]
     return ClusterFacts(call(ops.NODES)["nodes"], [each for each in found if not isinstance(each, str)], left_out)
 

@@ -17,6 +17,8 @@ if TYPE_CHECKING:
     from gary.protocol.replies.routing import Location
     from gary.protocol.replies.status import PsReply, SummaryReply
 
+PLACES_KEPT_S = 10.0
+
 R = TypeVar("R")
 MapSummaries = Callable[
     [Callable[["Location"], "SummaryReply | CommandError"], Sequence["Location"]],
@@ -26,15 +28,21 @@ MapSummaries = Callable[
 
 
 class Listings:
-    def __init__(self, signer: Signer, map_summaries: MapSummaries) -> None:
+    def __init__(self, signer: Signer, map_summaries: MapSummaries, wall_s: Callable[[], float]) -> None:
         self._signer = signer
         self._map_summaries = map_summaries
-        self.places: dict[str, Location] = {}
-        """Where each deployment of the last listing is, by name. The place is empty for the local agent."""
+        self._wall_s = wall_s
+        self._places: dict[str, Location] = {}
+        self._listed_at_s = 0.0
+
+    def take_place(self, name: str) -> Location | None:
+        """Return once where a listing has just found a deployment. The place is empty for the local agent."""
+        return self._places.pop(name, None) if self._wall_s() - self._listed_at_s < PLACES_KEPT_S else None
 
     def deployments(self, answer: PsReply) -> PsReply:
         """Complete the local agent's response to ``ps`` with summaries of the deployments on other nodes."""
-        self.places = {each["name"]: {"deployment": "", "holders": []} for each in answer["deployments"]}
+        self._places = {each["name"]: {"deployment": "", "holders": []} for each in answer["deployments"]}
+        self._listed_at_s = self._wall_s()
         found, unanswered, withheld = self._summaries(answer.get("elsewhere", ()))
         listing: PsReply = {
             "deployments": _by_name([*answer["deployments"], *found]),
@@ -66,7 +74,7 @@ class Listings:
         for place, summary in zip(places, self._map_summaries(self._summary, places), strict=True):
             if not isinstance(summary, CommandError):
                 found.append(summary)
-                self.places[summary["name"]] = place
+                self._places[summary["name"]] = place
             elif summary.code is ErrorCode.REFUSED:
                 withheld.append(place["deployment"])
             elif summary.code is not ErrorCode.NOT_FOUND:

@@ -24,6 +24,9 @@ if TYPE_CHECKING:
     from gary.protocol.replies.common import Gap
     from gary.protocol.replies.deploy import DeployReply
 
+_AFTER_LISTINGS = (ops.PLACEMENT, ops.STATS, ops.STATUS, ops.REBALANCE)
+"""Commands run these for all the applications of a listing. Hashing each name would take ten times as long."""
+
 
 class Operator:
     """A client that runs a user's commands against the cluster, signing them with the user's key when needed.
@@ -45,7 +48,7 @@ class Operator:
         self._agent = LocalAgent(ask)
         self._signer = Signer(self._agent, load, entropy, wall_s)
         self._router = Router(self._agent, self._signer, sleep)
-        self._listings = Listings(self._signer, map_summaries)
+        self._listings = Listings(self._signer, map_summaries, wall_s)
 
     def credential(self, name: str) -> str:
         return self._signer.credential(name)
@@ -67,12 +70,6 @@ class Operator:
             yield from map(self._listings.drain, self._router.to_cluster(ops.DRAIN, arguments))
         elif not name:
             yield from self._router.to_cluster(operation, arguments)
-        elif operation is ops.PLACEMENT and (place := self._listings.places.pop(name, None)):
-            # These follow a listing, for all its applications. Hashing each name would take ten times as long.
-            if place["holders"]:
-                yield from self._signer.send_to_any(place, operation, place["deployment"], name, {})
-            else:
-                yield from self._agent.stream(operation, arguments)
         elif operation is ops.DEPLOY:
             from gary.core.client.deploy_steps import deploy_unresolved
 
@@ -80,7 +77,8 @@ class Operator:
         elif operation is ops.PURGE:
             yield from self._router.to_backups(name, operation, arguments)
         else:
-            yield from self._router.to_deployment(name, operation, arguments)
+            listed = self._listings.take_place(name) if operation in _AFTER_LISTINGS else None
+            yield from self._router.to_deployment(name, operation, arguments, listed)
 
     def deploy(self, arguments: Mapping[str, Any], cargo: LocalArtifacts) -> DeployReply:
         """Deploy an application with pinned ``images``, which the reply lists. ``command`` would not pin them."""

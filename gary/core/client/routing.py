@@ -52,17 +52,23 @@ class Router:
         yield from self._signer.send_to_any(found, operation, "", "", arguments)
 
     def to_deployment(
-        self, name: str, operation: Operation[Reply, Item], arguments: Mapping[str, Any]
+        self, name: str, operation: Operation[Reply, Item], arguments: Mapping[str, Any], listed: Location | None = None
     ) -> Iterator[Reply | Item | Gap]:
-        """Run a command for the deployment ``name`` on the local agent, or, if it redirects, on a member node."""
-        app = self.agent.pseudonym(name)
-        try:
-            yield from self.agent.stream(operation, {**arguments, "app": app})
-            return
-        except CommandError as error:
-            if error.code is not ErrorCode.ELSEWHERE:
-                raise
-            found = _location_in(error)
+        """Run a command for the deployment ``name`` on the local agent, or, if it redirects, on a member node.
+
+        ``listed``: where a listing has just found the deployment. That saves the slow hash of its name.
+        """
+        if listed and listed["holders"]:
+            found, app = listed, listed["deployment"]
+        else:
+            try:
+                app = name if listed else self.agent.pseudonym(name)
+                yield from self.agent.stream(operation, {**arguments, "app": app})
+                return
+            except CommandError as error:
+                if error.code is not ErrorCode.ELSEWHERE:
+                    raise
+                found, app = _location_in(error), self.agent.pseudonym(name)
         rest = {key: value for key, value in arguments.items() if key != "app"}
         if operation is ops.LOGS:
             lines: Iterator[Any] = unpacked(

@@ -34,9 +34,10 @@ class Packer:
     def is_full(self) -> bool:
         return self._size_bytes >= SIZE_BYTES
 
-    def add(self, item: LogLine | MissingLogs | Gap) -> None:
+    def add(self, item: LogLine | MissingLogs | Gap, text_bytes: int = 0) -> None:
+        """``text_bytes``: the length of the item's strings, if the caller knows it."""
         self.items.append(item)
-        self._size_bytes += ITEM_BYTES + sum(len(value) for value in item.values() if isinstance(value, str))
+        self._size_bytes += ITEM_BYTES + (text_bytes or sum(len(it) for it in item.values() if isinstance(it, str)))
 
     def take(self) -> LogBatch:
         batch: LogBatch = {"batch": self.items, "first": self._first}

@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 import re
-from collections.abc import AsyncGenerator, Callable, Mapping
+from collections.abc import AsyncGenerator, Callable, Iterable, Mapping
 from contextlib import aclosing
 from datetime import datetime
 from functools import lru_cache
 from itertools import groupby
-from operator import attrgetter
+from operator import itemgetter
 from typing import Any, Final
 
-from gary.docker_client.frames import HEADER_BYTES, STDOUT, Frames
+from gary.docker_client.frames import HEADER_BYTES, STDERR, STDOUT, Frames
 from gary.runtime.base import LogChunk
 
 _TIMESTAMP: Final = re.compile(rb"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d{1,9}))?(Z|[+-]\d\d:\d\d) ")
 _TIMESTAMP_BYTES_MAX: Final = 40
+_STREAMS: Final = {STDOUT: "stdout", STDERR: "stderr"}
 _FILE_DRIVERS: Final = ("json-file", "k8s-file")
 """The log drivers of Docker and Podman that write a file, and rotate it only if ``max-size`` is set."""
 
@@ -45,16 +46,13 @@ class LogFrames:
                 return []
             self._has_frames = _is_frame(data)
         if not self._has_frames:
-            return self._chunks("stdout", data) if data else []
-        chunks: list[LogChunk] = []
-        for stream, piece in self._frames.feed(memoryview(data)):
-            chunks += self._chunks("stdout" if stream == STDOUT else "stderr", bytes(piece))
-        # The engine sends a frame for each line, and each chunk costs the agent a turn of its loop.
-        runs = groupby(chunks, attrgetter("stream", "at_ns"))
-        return [LogChunk(stream, b"".join(each.data for each in run), at_ns) for (stream, at_ns), run in runs]
+            return self._chunks([(STDOUT, memoryview(data))]) if data else []
+        return self._chunks(self._frames.feed(memoryview(data)))
 
-    def _chunks(self, stream: str, data: bytes) -> list[LogChunk]:
-        return [LogChunk(stream, data)]
+    def _chunks(self, pieces: Iterable[tuple[int, memoryview]]) -> list[LogChunk]:
+        # The engine sends a frame for each line, and each chunk costs the agent an input.
+        runs = groupby(pieces, itemgetter(0))
+        return [LogChunk(_STREAMS[stream], b"".join(map(itemgetter(1), run))) for stream, run in runs]
 
 
 class TimedLogFrames(LogFrames):
@@ -69,7 +67,10 @@ class TimedLogFrames(LogFrames):
         """The part of a timestamp that has arrived, or None in the middle of a message."""
         self._at_ns = 0
 
-    def _chunks(self, stream: str, data: bytes) -> list[LogChunk]:
+    def _chunks(self, pieces: Iterable[tuple[int, memoryview]]) -> list[LogChunk]:
+        return [chunk for stream, piece in pieces for chunk in self._timed(_STREAMS[stream], bytes(piece))]
+
+    def _timed(self, stream: str, data: bytes) -> list[LogChunk]:
         chunks = []
         for part in [data] if self._has_frames else re.findall(rb"[^\n]*\n|[^\n]+", data):
             ends_message = not self._frames.is_in_frame if self._has_frames else part.endswith(b"\n")

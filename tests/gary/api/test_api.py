@@ -182,6 +182,14 @@ def test_each_stream_has_one_json_object_per_line(
     assert commands.closed == [op]
 
 
+@pytest.mark.parametrize("count", [0, 1, 4])
+def test_each_item_of_a_batch_is_a_line(agent: AgentDouble, commands: PreparedCommands, count: int) -> None:
+    items = [{"slot": "web/1", "line": text} for text in ("}, {", '},\t{"', "\n\\", "é\t")][:count]
+    commands.answers = {"logs": [{"batch": items, "first": 0}]}
+    expected = "".join(f"{json.dumps(item)}\n" for item in items).encode()
+    assert _request(agent, "GET", "/v1/deployments/shop/logs") == (200, expected)
+
+
 @pytest.mark.parametrize("code", list(ErrorCode))
 def test_an_error_has_the_status_of_its_code_and_includes_the_hint(
     agent: AgentDouble, commands: PreparedCommands, code: ErrorCode

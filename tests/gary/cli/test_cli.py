@@ -515,14 +515,26 @@ def test_logs_of_several_slots_are_merged_and_prefixed_with_the_slot_name(
     assert [json.loads(line) for line in gary(agent, "logs", "shop", "--json").stdout.splitlines()] == lines
 
 
-def test_each_slot_keeps_its_own_log_prefix_colour(capsys, monkeypatch) -> None:
+def test_followed_lines_that_arrive_together_take_one_write_before_the_command_waits(
+    agent: AgentDouble, commands: PreparedCommands, monkeypatch
+) -> None:
+    def write_and_interrupt(stream, lines) -> None:
+        written.extend(lines)
+        raise KeyboardInterrupt
+
+    batch, written = [{"slot": "web/1", "node_name": "node-a", "stream": "stdout", "line": "a"}] * 3, []
+    commands.answers, commands.endless = {"logs": [{"batch": batch, "first": 0}]}, frozenset({"logs"})
+    monkeypatch.setattr("gary.cli.terminal._write", write_and_interrupt)
+    assert gary(agent, "logs", "shop", "--follow").exit_code == 130
+    assert written == ["web/1 | a\nweb/1 | a\nweb/1 | a"]
+
+
+def test_each_slot_keeps_its_own_log_prefix_colour(monkeypatch) -> None:
     monkeypatch.setattr("sys.stdout.isatty", lambda: True)
     monkeypatch.delenv("NO_COLOR", raising=False)
     prefixes = Prefixes()
-    for slot in ("web/1", "web/10", "web/1"):
-        prefixes.show(slot, "a")
-    shown = capsys.readouterr().out.replace("\x1b[0m", "").splitlines()
-    assert shown == ["\x1b[36mweb/1 | a", "\x1b[33mweb/10 | a", "\x1b[36mweb/1  | a"]
+    shown = [prefixes.of(slot).replace("\x1b[0m", "") for slot in ("web/1", "web/10", "web/1")]
+    assert shown == ["\x1b[36mweb/1 | ", "\x1b[33mweb/10 | ", "\x1b[36mweb/1  | "]
 
 
 @pytest.mark.parametrize(
@@ -848,6 +860,13 @@ def test_a_command_imports_no_other_command_and_no_pydantic() -> None:
 def test_the_most_used_commands_start_without_slow_parts_of_the_standard_library() -> None:
     modules = (MODULES[name] for name in ("version", "ps", "status", "nodes", "logs", "exec", "deploy"))
     assert not {"ssl", "email", "logging"} & loaded_by(f"import gary.cli.app, {', '.join(modules)}")
+
+
+@pytest.mark.long
+def test_listings_import_no_threads_no_settings_of_the_agent_and_no_table_of_rich() -> None:
+    modules = ("ps", "ps_output", "protection", "status_summary")
+    loaded = loaded_by(f"import gary.cli.app, {', '.join(f'gary.cli.status.{name}' for name in modules)}")
+    assert not {"concurrent.futures", "logging", "gary.config", "rich.table", "gossip"} & loaded
 
 
 @pytest.mark.long

@@ -13,9 +13,9 @@ import pytest
 
 from gary.cli.connection.client import Client, UnixConnection
 from gary.cli.exit_codes import AgentUnreachable
-from gary.config import nearest_socket
 from gary.model.errors import CommandError, ErrorCode
 from gary.protocol import operations as ops
+from gary.system.default_paths import nearest_socket
 from tests.gary.agent_double import AgentDouble, PreparedCommands
 from tests.gary.cli.nodes.samples import a_node
 from tests.gary.cli.support import DEPLOYED, RELEASED, REMOVED, SHOP, WHOLE, a_listing, a_summary, gary, some_endpoints
@@ -72,7 +72,7 @@ def test_unambiguous_aliases_and_omitted_arguments_are_accepted(
     }
     assert gary(agent, *typed.split()).exit_code == 0
     *_, (requested, arguments) = (each for each in commands.given if each[0] != "nodes" or operation == "nodes")
-    assert (requested, arguments.get("app", SHOP)) == (operation, SHOP)
+    assert (requested, arguments.get("app", SHOP)) == (operation, "shop" if typed == "status" else SHOP)
 
 
 def test_the_application_name_is_required_if_there_are_several(agent: AgentDouble, commands: PreparedCommands) -> None:

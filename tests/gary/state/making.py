@@ -20,9 +20,9 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from gary.cli.demo.engines import ProcessEngine
-from gary.config import KEY_SOCKET_NAME
 from gary.protocol import operations as ops
 from gary.storage.sqlite import FILE_NAME
+from gary.system.default_paths import KEY_SOCKET_NAME
 from tests.engines.releases import COMMITS, check_out, installed
 from tests.gary.real_agents import RealAgent
 from tests.gary.state.diary import state_dir_with_diary

@@ -12,8 +12,8 @@ import pytest
 
 from gary.cli.connection.ssh.context_check import check_member
 from gary.cli.exit_codes import AgentUnreachable
-from gary.config import KEY_SOCKET_NAME
 from gary.protocol import operations as ops
+from gary.system.default_paths import KEY_SOCKET_NAME
 from tests.archives import extract_all
 from tests.gary.real_agents import RealAgent
 from tests.gary.state.recorded import CONTEXTS, CURRENT, HERE

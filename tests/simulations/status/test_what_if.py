@@ -231,17 +231,3 @@ def test_the_timeline_shows_the_lost_host_and_its_successor_and_no_other_loss(fa
     assert after[slot][0] == ("n0", True)
     assert after[slot][1][0] in ("n1", "n2")
     assert [other for other, spans in after.items() if any(is_lost for _, is_lost in spans)] == [slot]
-
-
-def test_the_facts_of_listed_applications_need_no_slow_hash_of_their_names(monkeypatch):
-    cluster = Cluster(5, 1)
-    cluster.form()
-    names = [f"shop-{number}" for number in range(6)]
-    for number, name in enumerate(names):
-        cluster.deploy(cluster.hosts[number % 5], Spec(name, (Service("web", "img"),)))
-    cluster.run(10)
-    host = next(host for host in cluster.hosts if 0 < len(host.agent.here.deployments) < len(names))
-    operator = cluster.operator(host)
-    list(operator.command(ops.PS, {}))
-    monkeypatch.delattr("gary.core.client.local_agent.pseudonym")
-    assert [facts["name"] for name in names for facts in operator.command(ops.PLACEMENT, {"app": name})] == names

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from gary.cli.exit_codes import BadInput
-from gary.config import KEY_SOCKET_NAME, ROOT_STATE_DIR, SHARED_SOCKET, SOCKET_NAME, SOCKET_PATH_BYTES_MAX
+from gary.system.default_paths import KEY_SOCKET_NAME, ROOT_STATE_DIR, SHARED_SOCKET, SOCKET_NAME, SOCKET_PATH_BYTES_MAX
 
 SCHEME: Final = "ssh://"
 STANDARD_SOCKETS: Final = (

@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
+from functools import lru_cache
 from typing import TYPE_CHECKING
 
 from gary.core.client.what_if.capacity import MEASURED, Demand, free_on, needs_of
@@ -35,6 +36,7 @@ if TYPE_CHECKING:
 
 NO_DATA = "it starts EMPTY, because it has no volume or bind mount to copy"
 _CONTESTED = "other replicas may take its place first"
+_SERVICES_REMEMBERED_MAX = 512
 
 
 class Outcome(StrEnum):
@@ -105,7 +107,7 @@ def predict(
     rooms = {node["node"]: _room(node, ports.get(node["node"], ())) for node in survivors}
     sizes = {node["node"]: NodeSize(node["cpus"], node["containers_max"]) for node in survivors}
     free = {node: free_on(room) for node, room in rooms.items()}
-    affected = [_Application(facts, lost, rooms, sizes) for facts in applications]
+    affected = [_Application(facts, lost, rooms, sizes) for facts in applications if _may_be_affected(facts, lost)]
     placed = [(application, [*application.predictions()]) for application in affected]
     demand = Demand(needs for application in affected for needs in application.needs.values())
     found = [application.checked(each, demand, free) for application, own in placed for each in own]
@@ -113,10 +115,14 @@ def predict(
     return sorted(found, key=lambda each: (worst_first(each.outcome), each.application, slot_order(each.slot)))
 
 
+def _may_be_affected(facts: PlacementReply, lost: Collection[NodeId]) -> bool:
+    return bool(facts["groups"]) or any(row["node"] in lost for row in facts["slots"])
+
+
 def _host_ports(applications: Sequence[PlacementReply]) -> dict[NodeId, list[tuple[int, str]]]:
     """Return the ports that the replicas on each node publish. A node does not tell its peers about them."""
     found: dict[NodeId, list[tuple[int, str]]] = {}
-    for facts in applications:
+    for facts in (facts for facts in applications if any(service["host_ports"] for service in facts["services"])):
         ports = {service["name"]: _ports_of(service) for service in facts["services"]}
         for row in facts["slots"]:
             found.setdefault(row["node"], []).extend(ports.get(service_of(row["slot"]), ()))
@@ -163,6 +169,25 @@ def _fitness(found: FitnessFacts | None) -> Fitness:
 def fault_on(node: NodeId, facts: Suitability) -> Fitness:
     """Return the worst fault of ``node`` for the service or the address that ``facts`` describes."""
     return _fitness(facts["faults"].get(node))
+
+
+@lru_cache(_SERVICES_REMEMBERED_MAX)
+def _service(
+    name: str,
+    cpus: float,
+    memory_bytes: int,
+    ports: tuple[tuple[int, str], ...],
+    per_node_max: int,
+    spread: tuple[str, ...],
+) -> Service:
+    return Service(
+        name,
+        runtime=RuntimeName.ANY,
+        resources=Resources(reserve_cpus=cpus, reserve_memory_bytes=memory_bytes),
+        ports=tuple(Port(port, protocol, port) for port, protocol in ports),
+        replicas_per_node_max=per_node_max,
+        spread=spread,
+    )
 
 
 def _joined(*reasons: str) -> str:
@@ -353,14 +378,8 @@ class _Application:
     def _service(self, slot: Slot) -> Service:
         """Return a service that needs the same capacity as that of ``slot``."""
         facts = self._services[service_of(slot)]
-        return Service(
-            facts["name"],
-            runtime=RuntimeName.ANY,
-            resources=Resources(reserve_cpus=facts["cpus"], reserve_memory_bytes=facts["memory_bytes"]),
-            ports=tuple(Port(port, protocol, port) for port, protocol in _ports_of(facts)),
-            replicas_per_node_max=facts["per_node_max"],
-            spread=tuple(facts["spread"]),
-        )
+        ports, spread = tuple(_ports_of(facts)), tuple(facts["spread"])
+        return _service(facts["name"], facts["cpus"], facts["memory_bytes"], ports, facts["per_node_max"], spread)
 
     def _note_needs(self, slot: Slot) -> None:
         self.needs[slot] = needs_of(

@@ -114,8 +114,8 @@ class _LogSession:
         for key in [key for key, source in self._sources.items() if source.is_done]:
             self._sources.pop(key).result()
 
-    def put(self, item: LogLine | MissingLogs | Gap) -> None:
-        self._packer.add(item)
+    def put(self, item: LogLine | MissingLogs | Gap, text_bytes: int = 0) -> None:
+        self._packer.add(item, text_bytes)
         if self._packer.is_full:
             self._flush()
         elif len(self._packer.items) == 1:
@@ -267,9 +267,11 @@ class _ContainerOutput(Future[None]):
 
     def _put(self, name: str, lines: Iterable[bytes], at_ns: int) -> None:
         time = self._session.selection.timestamp(at_ns)
+        empty: LogLine = {"slot": self._slot, "node_name": self._node_name, "stream": name, "line": "", **time}
+        empty_bytes = sum(map(len, map(str, empty.values())))
         for line in lines:
             text = line.decode(errors="replace").rstrip("\r")
-            self._session.put({"slot": self._slot, "node_name": self._node_name, "stream": name, "line": text, **time})
+            self._session.put({**empty, "line": text}, empty_bytes + len(text))
 
     def _stop_reading(self, number: int) -> None:
         del self._session.here.log_readers[number]

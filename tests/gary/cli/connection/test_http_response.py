@@ -33,7 +33,7 @@ def test_a_response_that_is_cut_off_anywhere_is_an_error(data: bytes) -> None:
 def test_lines_do_not_depend_on_the_chunks(chunks: list[bytes]) -> None:
     body = b"".join(b"%x\r\n%b\r\n" % (len(chunk), chunk) for chunk in [*chunks, b"end", b""])
     response = HttpResponse(BytesIO(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n" + body))
-    assert list(response.lines()) == b"".join([*chunks, b"end"]).split(b"\n")
+    assert [line for lines in response.lines() for line in lines] == b"".join([*chunks, b"end"]).split(b"\n")
 
 
 @given(st.sampled_from([SIZED, CHUNKED]), st.integers(0, len(CHUNKED)), st.binary(max_size=8))

@@ -41,6 +41,11 @@ def test_timestamps_leave_the_text_however_the_stream_is_cut(
     assert found == expected
 
 
+def test_lines_with_the_same_time_are_still_one_chunk_each() -> None:
+    chunks = TimedLogFrames().feed(frame(1, FIRST + b"a\n") + frame(1, FIRST + b"b\n"))
+    assert [chunk.data for chunk in chunks] == [b"a\n", b"b\n"]
+
+
 @pytest.mark.parametrize(("count", "expected"), [(1, b"c"), (2, b"bb\nc"), (9, b"a\nbb\nc")])
 async def test_the_last_lines_are_whole_and_include_an_unfinished_one(count: int, expected: bytes) -> None:
     async def read() -> AsyncGenerator[LogChunk, None]:
