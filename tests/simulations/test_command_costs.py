@@ -1,0 +1,98 @@
+"""No command takes a slow hash of every application's name, or compares all applications with each other.
+
+``python -m tests.benchmarks.command_growth`` finds such costs.
+"""
+
+from __future__ import annotations
+
+import cProfile
+from collections import Counter
+
+import pytest
+
+from gary.core.client.listings import PLACES_KEPT_S
+from gary.core.io.project_requests import SurveyEngine
+from gary.core.tasks import Tasks
+from gary.model import identity
+from gary.protocol import operations as ops
+from tests.benchmarks.agent_inputs import around_inputs
+from tests.benchmarks.command_growth import labelling_volumes, small
+from tests.simulations.support import cluster_of
+
+pytestmark = pytest.mark.long
+
+NAMES = [f"app{number}" for number in range(6)]
+
+
+def with_applications(hosts, names=NAMES):
+    cluster = cluster_of(hosts, 1)
+    for number, name in enumerate(names):
+        assert cluster.deploy(cluster.hosts[number % hosts], small(name)).error is None
+    cluster.run(5.0)
+    return cluster
+
+
+def hashes(action):
+    """Count the names that ``action`` hashes if every process has just started."""
+    identity._pseudonym.cache_clear()
+    action()
+    return identity._pseudonym.cache_info().misses
+
+
+def test_the_client_hashes_no_name_that_it_has_just_listed(monkeypatch):
+    cluster = with_applications(5)
+    host = next(host for host in cluster.hosts if 0 < len(host.agent.here.deployments) < len(NAMES))
+    operator, hashed = cluster.operator(host), []
+    monkeypatch.setattr(
+        "gary.core.client.local_agent.pseudonym", lambda *given: hashed.append(given[0]) or identity.pseudonym(*given)
+    )
+    for operation in (ops.PLACEMENT, ops.STATUS, ops.STATS, ops.REBALANCE):
+        list(operator.command(ops.PS, {}))
+        assert all(list(operator.command(operation, {"app": name})) for name in NAMES)
+    assert hashed == []
+    list(operator.command(ops.PS, {}))
+    cluster.run(PLACES_KEPT_S)
+    list(operator.command(ops.STATUS, {"app": NAMES[0]}))
+    assert set(hashed) == {NAMES[0]}
+
+
+def test_events_hash_no_name_and_a_purge_only_its_own():
+    cluster = with_applications(2)
+    host, events = cluster.hosts[0], []
+    assert hashes(lambda: events.extend(cluster.operator(host).command(ops.EVENTS, {}))) == 0
+    assert {event["node_name"] for event in events if event["deployment"]} == {"n0", "n1"}
+    assert hashes(lambda: cluster.answer(host, "purge", {"app": NAMES[0], "dry_run": True})) == 1
+
+
+def test_each_volume_of_many_applications_costs_as_much_as_each_of_few():
+    def calls(count):
+        cluster = with_applications(1, [f"app{number}" for number in range(count)])
+        host, profile = cluster.hosts[0], cProfile.Profile()
+        for number in range(0, count, 2):
+            cluster.answer(host, "remove", {"app": f"app{number}"})
+        cluster.run(10.0)
+        cluster.answer(host, "volumes")  # This loads the handler.
+        with labelling_volumes(cluster), around_inputs(cluster, lambda _, handle: profile.runcall(handle)):
+            rows = cluster.answer(host, "volumes")["volumes"]
+        assert [row["is_newest"] for row in rows] == [True] * count
+        return sum(entry.callcount for entry in profile.getstats())
+
+    none, few, many = map(calls, (0, 4, 16))
+    assert (many - none) / 16 < 1.1 * (few - none) / 4
+
+
+def test_a_deploy_lists_the_engine_as_often_beside_many_similar_removed_applications_as_beside_one(monkeypatch):
+    cluster, requests, io = with_applications(1), Counter(), Tasks.io
+    host = cluster.hosts[0]
+    monkeypatch.setattr(Tasks, "io", lambda tasks, request: requests.update([type(request)]) or io(tasks, request))
+
+    def surveys_after_removing(names):
+        for name in names:
+            cluster.answer(host, "remove", {"app": name})
+        cluster.run(10.0)
+        requests.clear()
+        reply = cluster.deploy(host, small("new"), dry_run=True)
+        assert f"{NAMES[0]}_data" in str(reply)
+        return requests[SurveyEngine]
+
+    assert surveys_after_removing(NAMES[:1]) == surveys_after_removing(NAMES[1:])
