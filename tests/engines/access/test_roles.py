@@ -183,6 +183,6 @@ def test_a_job_creates_and_removes_a_preview_as_the_guide_says(scene, job):
     variables = {"GARY_HOST": JOB, "GARY_OPERATOR_KEY": str(directory / "previews.key"), "PR": "12"}
     done = shell(scene, f"{deploying}\n{removing}", directory, **variables)
     assert re.search(r"to delete on h\d: shop-pr-12_uploads", done.stderr), done
-    assert "removed shop-pr-12 and its data" in done.stdout, done
+    assert "removed shop-pr-12 and the listed data" in done.stdout, done
     assert not any("shop-pr" in host.docker("volume", "ls") for host in (scene.first, scene.second))
     assert scene.gary("remove", "shop", "--volumes", "--yes", **variables).exit_code == 5

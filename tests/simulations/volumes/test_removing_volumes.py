@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 
 from gary.core.storage.tombstones import Purge
-from gary.spec import Constraint, Mount, MountType, Partition
+from gary.spec import Constraint, Mode, Mount, MountType, Partition
 from tests.simulations.replicated import VOLUME, database
 from tests.simulations.simulated_cli import run_gary
 from tests.simulations.support import app, cluster_of, is_whole, long, settled, soak
@@ -54,11 +54,12 @@ def test_the_command_lists_the_data_and_deletes_it_only_with_consent(kind):
     cluster = start(SPECS[kind])
     home, errors = home_of(cluster), io.StringIO()
     assert run_gary(cluster, cluster.hosts[3], "remove", "shop", "--volumes", errors=errors)[0] == 5
-    assert f"to delete on {home.name}: shop{'_data' if kind == 'plain' else '@'}" in errors.getvalue()
+    data = "shop_data" if kind == "plain" else "the replicated data and snapshots in shop@"
+    assert f"to delete on {home.name}: {data}" in errors.getvalue()
     assert is_whole(cluster, home)
     assert run_gary(cluster, cluster.hosts[3], "remove", "shop", "--volumes", "--yes") == (
         0,
-        "removed shop and its data\n",
+        "removed shop and the listed data\n",
     )
     assert not any(host.data.contents or host.data.stores for host in cluster.hosts)
     cluster.run(5.0)
@@ -124,6 +125,18 @@ def test_data_that_gary_has_not_created_is_listed_as_kept(is_removed):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("settings", [{"partition": Partition.HEAL}, {"mode": Mode.GLOBAL}], ids=["heal", "global"])
+def test_data_of_which_a_plain_removal_leaves_no_record_is_not_called_deleted(settings):
+    cluster = start(app(1, mounts=(VOLUME,), **settings), count=1)
+    (host,) = cluster.hosts
+    host.data.owners["shop_data"] = ""  # As after a take-over from Compose.
+    cluster.answer(host, "remove", {"app": "shop"})
+    cluster.run(10.0)
+    assert remove_with_volumes(cluster, "shop") == "no host has data of shop to delete\nremoved shop\n"
+    assert host.data.contents["shop_data"]
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("partition", [Partition.HEAL, Partition.HOLD])
 def test_a_volume_that_was_kept_for_another_application_can_be_removed_later(partition):
     cluster = start(app(1, mounts=(VOLUME,), partition=partition), count=1)
@@ -133,7 +146,7 @@ def test_a_volume_that_was_kept_for_another_application_can_be_removed_later(par
     cluster.answer(host, "remove", {"app": "blog"})
     cluster.run(10.0)
     if partition is Partition.HEAL:
-        assert remove_with_volumes(cluster, "shop") == "to delete on n0: shop_data\nremoved shop and its data\n"
+        assert remove_with_volumes(cluster, "shop") == "to delete on n0: shop_data\nremoved shop and the listed data\n"
     else:  # A later deploy of blog would continue with that volume.
         error = cluster.command(host, "purge", {"app": "shop"}).error["error"]
         assert "shop_data on n0 (another application" in error["message"]
