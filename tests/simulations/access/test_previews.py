@@ -242,9 +242,23 @@ def test_production_keeps_its_domain_while_it_has_no_container():
     taken.append(scene.refusal("deploy", spec=to_json(site(domain=homeless))))
 
     scene.deploy(site(domain=later, replicas=0))
-    settled(cluster, site("wiki", later))
+    settled(cluster, site("wiki", labels=(("traefik.http.routers.wiki.rule", f"Host(`{later}`)"),)))
     taken.append(scene.refusal("scale", app="shop-pr-1", services={"web": 1}))
     assert all("another application has it" in message for message in taken)
+
+
+def test_production_cannot_add_the_domain_of_a_preview_that_waits_for_a_host():
+    scene, domain = Scene(), "pr-1.preview.example.com"
+    cluster, nowhere = scene.cluster, (Constraint("node.hostname", True, "none"),)
+    scene.run("deploy", spec=to_json(site(constraints=nowhere)))
+    cluster.run(5.0)
+    for spec in (site("shop", domain), site("blog", domain)):
+        error = cluster.deploy(scene.first, spec).error["error"]
+        assert (error["code"], "another application has it" in error["message"]) == (ErrorCode.NAME_TAKEN, True)
+    scene.run("remove", app="shop-pr-1")
+    cluster.run(5.0)
+    cluster.cut(cluster.hosts[2])  # Unlike a preview, production does not need every node's answer.
+    assert cluster.deploy(scene.first, site("blog", domain)).error is None
 
 
 def test_no_plain_name_in_a_shared_network_leads_to_a_preview():

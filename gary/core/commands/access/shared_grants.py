@@ -1,6 +1,7 @@
 """Checks that a key has access now to the external secrets and shared networks that it adds to an application.
 
 What a spec proves is not enough. A rollback brings back an admin's proofs, and a revoked key still knows a network's.
+Nobody may add another application's domain.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from gary.model.errors import CommandError, ErrorCode
 from gary.model.roles import Role
 from gary.protocol import operations as ops
 from gary.spec import Spec
-from gary.spec.domains import domains_in
+from gary.spec.domains import declared_domains, domains_in
 from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
@@ -40,11 +41,17 @@ async def check_added(here: CommandedNode, command: Command, deployment: Deploym
     An admin needs no grant, because it may have got the proof from a member's socket. It must not have lost one.
     """
     state, key = State() if deployment is None else deployment.state, command.operator
-    if here.key_access.has_role(key, Role.DEPLOY):
+    is_limited = bool(key) and not here.key_access.has_role(key, Role.DEPLOY)
+    added, declared = added_domains(state.spec, spec), {d for each in spec.services for d in declared_domains(each)}
+    if is_limited and command.is_confined and owner_of(here, command, state, spec.name):
+        running = replace(spec, services=tuple(service for service in spec.services if service.replicas))
+        if added or running.services:
+            await _check_domains(here, spec.name, {*added, *added_domains(None, running)}, is_preview=True)
+    elif declared.intersection(added) and not state.drill:
+        await _check_domains(here, spec.name, declared.intersection(added), is_preview=False)
+    elif not is_limited:
         return
-    if command.is_confined and owner_of(here, command, state, spec.name):
-        await _check_domains(here, state.spec, spec)
-    for name in added_shared(state.spec, spec):
+    for name in added_shared(state.spec, spec) if is_limited else ():
         reply = await _ask(here, name, key)
         if reply.get("has_lost") is True or (command.is_confined and reply.get("may_use") is not True):
             hint = f"send the output of '{shell_command('gary key {}', name)}' to an admin, or deploy a file without it"
@@ -55,31 +62,30 @@ async def check_added(here: CommandedNode, command: Command, deployment: Deploym
         raise CommandError(ErrorCode.CONFLICT, message, "nothing was changed; try again")
 
 
-async def _check_domains(here: CommandedNode, old: Spec | None, spec: Spec) -> None:
-    """The pattern of a preview's domains may also fit those of other applications, whether they run or not.
+async def _check_domains(here: CommandedNode, name: str, domains: set[str], *, is_preview: bool) -> None:
+    """Ask all live nodes, because the proxy's network does not know the domains of an application without containers.
 
-    A node with Gary 0.17 does not answer. That is a refusal too, because it would publish the preview's plain names.
+    A preview needs every answer. A node with Gary 0.17 gives none, and would publish the preview's plain names.
     """
-    running = replace(spec, services=tuple(service for service in spec.services if service.replicas))
-    domains, salt = sorted({*added_domains(old, spec), *added_domains(None, running)}), here.random_hex(SALT_SIZE_BYTES)
-    if not (domains or running.services):
-        return
-    sought = {salted_hash(salt, domain): domain for domain in domains}
-    own = salted_hash(salt, here.enrolment.id_of(spec.name)[:APPLICATION_ID_LENGTH])
+    salt = here.random_hex(SALT_SIZE_BYTES)
+    sought = {salted_hash(salt, domain): domain for domain in sorted(domains)}
+    own = salted_hash(salt, here.enrolment.id_of(name)[:APPLICATION_ID_LENGTH])
     arguments = {"salt": salt, "except": own, "digests": list(sought)}
     replies = await ask_each(here, sorted(here.cluster.alive), ops.SEARCH_DOMAINS, arguments, ANSWER_WAIT_S)
     for node, reply in sorted(replies.items()):
-        if isinstance(reply, CommandError) or not isinstance(taken := reply.get("taken"), list):
+        if not isinstance(reply, CommandError) and isinstance(taken := reply.get("taken"), list):
+            for domain in (domain for digest, domain in sought.items() if digest in taken):
+                message = f"cannot use the domain {domain}: another application has it"
+                raise CommandError(ErrorCode.NAME_TAKEN, message, "first deploy that application without the domain")
+        elif is_preview:
             message = f"cannot check which domains are in use: {here.cluster.display_name(node)} has not answered"
             raise CommandError(ErrorCode.CONFLICT, message, "try again; all nodes need Gary 0.18")
-        for domain in (domain for digest, domain in sought.items() if digest in taken):
-            raise CommandError(ErrorCode.NAME_TAKEN, f"cannot use the domain {domain}: another application has it")
 
 
 async def answer_search(here: CommandedNode, command: Command) -> SearchDomainsReply:
     """Reply with the hashes of other applications' domains. A network knows them also while their nodes are down."""
     salt, used = command["salt"], set[tuple[str, str]]()
-    for id, state in ((id, each.state) for id, each in here.deployments.items()):
+    for id, state in ((id, each.state) for id, each in here.deployments.items() if not each.state.drill):
         used |= {(id[:APPLICATION_ID_LENGTH], name) for name in (added_domains(None, state.spec) if state.spec else ())}
         for guest in (each for each in state.guests if not state.is_gone(each.node)):
             labels = guest.routing.labels + guest.routing.service_labels if guest.routing else ()

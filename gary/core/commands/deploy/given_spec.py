@@ -11,6 +11,7 @@ from gary.model.errors import CommandError, ErrorCode
 from gary.model.roles import Role
 from gary.protocol import operations as ops
 from gary.spec import Spec, SpecError
+from gary.spec.domains import declared_domains
 from gary.spec.drills import drill_of
 from gary.spec.hostnames import stated_hostnames
 
@@ -54,7 +55,8 @@ async def permitted(here: CommandedNode, command: Command, deployment: Deploymen
 
 
 async def _within_role(here: CommandedNode, command: Command, deployment: Deployment | None, spec: Spec) -> Spec:
-    if not (command.operator or command.is_confined or command.operation is ops.RESTORE):
+    has_domain = any(map(declared_domains, spec.services))
+    if not (command.operator or command.is_confined or command.operation is ops.RESTORE or has_domain):
         return spec
     from gary.core.commands.access import confinement, shared_grants
 
@@ -63,6 +65,5 @@ async def _within_role(here: CommandedNode, command: Command, deployment: Deploy
         from gary.core.commands.deploy.purge import check_no_foreign_data
 
         await check_no_foreign_data(here, command.operator, spec.name)
-    if command.operator:
-        await shared_grants.check_added(here, command, deployment, spec)
+    await shared_grants.check_added(here, command, deployment, spec)
     return spec
