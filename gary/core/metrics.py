@@ -13,7 +13,7 @@ def gauges(here: Node) -> dict[str, float]:
     backup_age_s, backups_failing = here.backups.summary()
     groups = list(here.replicator.all_groups())
     copy_ages_s = (age_s for group in groups for age_s in group.late_copies.ages_s().values())
-    kept_by_group = (kept_snapshots(g.local.store.snapshots, g.local.record, here.node) for g in groups)
+    kept_by_group = (kept_snapshots(g.local.store.snapshots, g.local.saved) for g in groups)
     rates = sorted((g.local.deployment.id, g.local.store.load.written_bytes_per_day(here.clock.now)) for g in groups)
     written_by_image = dict(rates)  # An application's groups share one, and the busiest has the latest figure.
     return {

@@ -59,10 +59,9 @@ from gary.core.replication.operations import DATA_MISSING
 from gary.core.replication.participant import Participant
 from gary.core.replication.routine_reports import is_routine
 from gary.core.replication.scrubs import Scrubs
-from gary.core.replication.store.history import kept_snapshots, last_before, replaced, surplus
+from gary.core.replication.store.history import before_jobs, is_former, kept_snapshots, replaced, surplus
 from gary.core.replication.transfers import Transfers
 from gary.model.identity import NodeId, Slot, service_of
-from gary.spec.replication import Replicate
 
 THIN_AGAIN_S = 10.0
 CHECK_AGAIN_S = 300.0
@@ -297,18 +296,17 @@ class Group:
             local.save(replace(local.saved, has_store=False))
 
         if not (self._holder.keeps_copies or self._is_promised() or local.voter.live is not None):
-            kept = kept_snapshots(store.snapshots, local.record, local.here.node)
+            kept = kept_snapshots(store.snapshots, local.saved)
             doomed = [snapshot for snapshot in store.snapshots if snapshot not in kept]
             if not store.snapshots and not store.has_live_data:
                 store.ask(RemoveStore(local.saved.store), removed)
         else:
-            settings = Replicate() if local.spec is None else local.spec.settings
             is_short = store.contents is not None and store.contents.is_short_of_space
             needed = self._needed() if is_short else self._needed().union(needed_for_rollbacks(local), self.being_read)
-            taken_s = {each.position: each.taken_s for each in store.snapshots} if local.saved.job_starts else {}
-            before_jobs = [last_before(taken_s, local.record, at_s) for _, at_s in local.saved.job_starts]
-            limit_bytes = 0 if is_short else settings.history_bytes
-            doomed = surplus(store.snapshots, local.here.node, needed, limit_bytes, before_jobs)
+            marked = before_jobs(store.snapshots, local.saved)
+            needed.update(each for each in marked if is_former(local.record, each))
+            limit_bytes = 0 if is_short else math.inf if local.spec is None else local.spec.settings.history_bytes
+            doomed = surplus(store.snapshots, local.here.node, needed, limit_bytes, marked)
             if not local.voter.is_home:  # A home's damaged snapshots are still parents of increments.
                 doomed = replaced(store.snapshots, local.here.node, store.is_damaged) or doomed
         self._delete(doomed)

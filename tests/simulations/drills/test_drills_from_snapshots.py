@@ -16,7 +16,7 @@ from simulations.content.host_data import Contents
 from tests.simulations.backups.test_backups import DB, shop
 from tests.simulations.backups.test_replicated_backups import ReplicatedSite
 from tests.simulations.replicated import live_data, snapshots
-from tests.simulations.support import settled
+from tests.simulations.support import cluster_of, settled
 
 pytestmark = pytest.mark.long
 
@@ -26,7 +26,10 @@ MIGRATION = Service("migrate", image="job", is_job=True, restart=RestartPolicy(R
 
 class Past(ReplicatedSite):
     def __init__(self, spec: Spec, hosts: int = 2) -> None:
-        super().__init__(spec, hosts=hosts, has_private_networks=True)
+        cluster = cluster_of(hosts, 1, has_private_networks=True)
+        for host in cluster.hosts:
+            host.engine.behave("job", Behaviour(ends_after_s=3.0, exit_code=0))
+        super().__init__(spec, cluster=cluster)
         self.home = self.asked = self.host("db/1")
         self.cluster.run(12.0)
 
@@ -52,8 +55,6 @@ def last_write_s(contents: Contents) -> float:
 
 def test_a_drill_from_before_a_migration_has_none_of_its_writes_and_does_not_repeat_it() -> None:
     it = Past(shop(WITH_HISTORY))
-    for host in it.cluster.hosts:
-        host.engine.behave("job", Behaviour(ends_after_s=3.0, exit_code=0))
     it.cluster.deploy(it.home, shop(WITH_HISTORY, MIGRATION))
     it.until(lambda: ("migrate/1", ()) in it.starts)
     migrated_s = it.cluster.clock.now
@@ -94,6 +95,56 @@ def test_a_new_job_that_mounts_the_volume_leaves_the_history_and_marks_it(exit_c
     it.cluster.run(10.0)
     assert it.first_start()[: len(written) - 1] == written[:-1]
     assert last_write_s(it.first_start()) >= last_write_s(written)
+
+
+@pytest.mark.parametrize("case", ["rollback", "rollback after a move", "first deploy had the job"])
+def test_the_snapshot_from_before_a_job_outlasts_the_removal_of_the_job(case: str) -> None:
+    """The group restarts. If the job has founded it too, it also gets another ID and another store."""
+    job = replace(MIGRATION, mounts=DB.mounts, replicate=WITH_HISTORY.replicate, partition=DB.partition)
+    is_founder = case == "first deploy had the job"
+    it = Past(shop(WITH_HISTORY, *[job] * is_founder))
+    it.cluster.deploy(it.home, shop(WITH_HISTORY, replace(job, command=("bad",))))
+    it.cluster.run(15.0)
+    if "move" in case:
+        (other,) = (host for host in it.cluster.hosts if host is not it.home)
+        it.cluster.answer(it.home, "move", {"app": "shop", "slot": "db/1", "to": other.name})
+        it.cluster.run(15.0)
+    id = it.marked("before_jobs")[0]["id"]
+    it.drill(id)
+    data, snapshot = it.first_start(), {"app": "shop", "slot": "db", "id": id}
+    if is_founder:
+        it.cluster.deploy(it.home, shop(WITH_HISTORY))
+    else:
+        it.cluster.answer(it.home, "rollback", {"app": "shop"})
+    it.cluster.run(90.0)
+    assert [(row["id"], row["hosts"], bool(row["kept_for"])) for row in it.marked("before_jobs")] == [
+        (id, [it.home.name], True)
+    ]
+    assert it.drill(id)["generation"] == 1
+    assert it.first_start() == data
+    reading = it.cluster.post(it.home, "snapshot_files", snapshot)
+    it.cluster.run(3.0)
+    assert list(it.cluster.transfer_service.backups.offers.values()) == [("/data",)]
+    it.cluster.act(it.home, lambda agent, now: agent.cancel(reading, now))
+
+    if not is_founder:
+        it.starts.clear()
+        it.cluster.answer(it.home, "restore_snapshot", snapshot)
+        it.cluster.run(20.0)
+        assert [found for slot, found in it.starts if slot == "db/1"] == [data]
+    for number in range(2 * (case == "rollback")):  # Otherwise a host remembers only two starts of a job.
+        it.cluster.deploy(it.home, shop(WITH_HISTORY, replace(job, command=(f"fixed {number}",))))
+        it.cluster.run(15.0)
+    for row in it.marked("kept_for"):
+        if row["id"] != id:
+            it.cluster.answer(it.home, "remove_snapshot", {**snapshot, "id": row["id"]})
+    (row,) = it.marked("kept_for")
+    assert row["id"] == id
+    for _ in row["hosts"]:
+        it.cluster.answer(it.home, "remove_snapshot", snapshot)
+    it.cluster.run(5.0)
+    assert id not in [row["id"] for row in it.marked("id")]
+    assert [len(host.data.stores) for host in it.cluster.hosts] == [1, 1]
 
 
 def test_a_drill_from_before_an_update_runs_the_old_version_until_that_is_no_longer_kept() -> None:

@@ -233,7 +233,7 @@ def _snapshots(group: Group) -> list[ListedSnapshot]:
     from gary.core.replication.home.versions import before_updates  # A plain status must not load replication.
 
     local = group.local
-    kept = kept_snapshots(local.store.snapshots, local.record, local.here.node)
+    kept = kept_snapshots(local.store.snapshots, local.saved)
     updates = before_updates(local)
     return [
         ListedSnapshot(

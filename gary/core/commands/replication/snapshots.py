@@ -157,14 +157,14 @@ def _doomed(group: Group, snapshot: Snapshot) -> tuple[str, ...]:
     Raises ``CommandError`` if it must stay.
     """
     local, node = group.local, group.local.here.node
-    if snapshot not in kept_snapshots(local.store.snapshots, local.record, node):
+    if snapshot not in (kept := kept_snapshots(local.store.snapshots, local.saved)):
         raise _not_removable("it is part of the history")
     if snapshot.position in group.home.positions_in_use():
         raise _not_removable("a restore or a backup is using it")
     if snapshot.position == local.store.newest and node in local.record.nodes and not local.record.is_ended:
         raise _not_removable("it is the newest copy on its host, and may be needed for a takeover")
     earlier = (s for s in local.store.snapshots if descends(snapshot.position, snapshot.ancestors, s.position))
-    diverged = (s for s in earlier if s.kept_on != node and not is_in_lineage(local.record, s.position))
+    diverged = (s for s in earlier if s not in kept and not is_in_lineage(local.record, s.position))
     return tuple(dict.fromkeys(s.name for s in (*diverged, snapshot)))
 
 

@@ -24,6 +24,7 @@ from gary.core.replication.failover.records import Kind, Report
 from gary.core.replication.home.flushes import Flush
 from gary.core.replication.home.home import Home
 from gary.core.replication.participant import Participant
+from gary.core.replication.store.history import before_jobs, is_former
 from gary.model.identity import NodeId, Slot, is_one_off, service_of
 from gary.model.reasons import NOT_COPIED, ReasonCode
 from gary.runtime.base import Container, ContainerState
@@ -36,7 +37,7 @@ It outlasts a failover."""
 PATIENCE_S = 30.0
 """A flush is stalled when no holder could copy for this long. A home that is cut off loses its lease earlier."""
 STARTS_PER_JOB, STARTS_MAX = 2, 8
-"""How many starts a node remembers. The snapshots from before them take at most half of the history."""
+"""How many starts a node remembers, besides those with kept snapshots. They mark at most half of the history."""
 _DAY_S = 86_400
 _ANSWERS = (Kind.REPLY, Kind.STALLED, Kind.FLUSHED, Kind.LOST)
 
@@ -127,11 +128,13 @@ class JobResults:
         spec, service, name = group.state.spec, group.state.service(slot), service_of(slot)
         if not is_one_off(slot) and not (spec and service and is_job(spec, service)):
             return starts
-        dropped = [start for start in starts if start[0] == name][: 1 - STARTS_PER_JOB]
+        marked = before_jobs(group.store.snapshots, group.saved)
+        kept = [start for position, start in marked.items() if is_former(group.record, position)]
+        dropped = kept + [start for start in starts if start[0] == name and start not in kept][: 1 - STARTS_PER_JOB]
         now_s = float(group.here.clock.wall_s())
         # A short job may have ended before the agent sees it. A runtime need not have the host's clock.
         new = name, float(container.started_at_s) if 0 <= now_s - container.started_at_s < _DAY_S else now_s
-        return (*(start for start in starts if start not in dropped), new)[-STARTS_MAX:]
+        return (*kept, *(*(start for start in starts if start not in dropped), new)[-STARTS_MAX:])
 
     def _is_replicated(self) -> bool:
         return self._group.spec is not None and is_replicating(self._group.state, self._group.id)

@@ -107,7 +107,8 @@ class SnapshotRestore(Restore):
     def _conflict(self) -> str:
         """Return why the snapshot cannot be restored. It would empty a volume, or bring back one that has left."""
         then, now = sources_at(self._group.store.snapshots, self.position), self._group.sources
-        if then is None or now is None or then == now or is_in_lineage(self._group.record, self.position):
+        own = (snapshot := self._group.store.find(self.position)) and snapshot.sources
+        if then is None or now in (None, then, own) or is_in_lineage(self._group.record, self.position):
             return ""
         return (
             "the snapshot is from when the services that are replicated together had other volumes "

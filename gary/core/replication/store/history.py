@@ -13,8 +13,8 @@ import math
 from collections.abc import Callable, Collection, Mapping, Sequence
 from itertools import accumulate, pairwise
 
-from gary.core.replication.failover.protocol import Position, Record, descends
-from gary.core.replication.failover.records import Snapshot
+from gary.core.replication.failover.protocol import Position, Record, descends, first_term
+from gary.core.replication.failover.records import SavedGroup, Snapshot
 from gary.model.identity import NodeId
 
 HISTORY_MAX = 16
@@ -41,9 +41,20 @@ def is_in_lineage(record: Record, position: Position) -> bool:
 
 
 def last_before(taken_s: Mapping[Position, float], record: Record, job_s: float) -> Position | None:
-    """Return the last snapshot of the present data that has no write of a job that started at ``job_s``."""
-    earlier = (each for each, at_s in taken_s.items() if at_s + JOB_MARGIN_S <= job_s and is_in_lineage(record, each))
-    return max(earlier, default=None)
+    """Return the last snapshot that has no write of a job that started at ``job_s``, and was not abandoned."""
+    earlier = (each for each, at_s in taken_s.items() if at_s + JOB_MARGIN_S <= job_s)
+    return max((each for each in earlier if is_in_lineage(record, each) or is_former(record, each)), default=None)
+
+
+def is_former(record: Record, position: Position) -> bool:
+    """Whether the group has ended since the snapshot at ``position``, as it does in a restart."""
+    return record.is_ended or position.term < first_term(record)
+
+
+def before_jobs(snapshots: Sequence[Snapshot], saved: SavedGroup) -> dict[Position, tuple[str, float]]:
+    """Return the last snapshot before each job that has started on this node, with that start."""
+    taken_s = {each.position: each.taken_s for each in snapshots} if saved.job_starts else {}
+    return {at: start for start in saved.job_starts if (at := last_before(taken_s, saved.voter.record, start[1]))}
 
 
 def before_new_homes(positions: Collection[Position], record: Record) -> dict[Position, NodeId]:
@@ -62,10 +73,15 @@ def sources_at(snapshots: Sequence[Snapshot], position: Position) -> tuple[str, 
     return next((snapshot.sources for snapshot in later), None)
 
 
-def kept_snapshots(snapshots: Sequence[Snapshot], record: Record, node: NodeId) -> list[Snapshot]:
-    """Return the snapshots that stay until an operator removes them: diverged ones, and those that were set aside."""
-    last = last_of_each_line(snapshots)
-    return [s for s in snapshots if s.kept_on == node or (s in last and not is_in_lineage(record, s.position))]
+def kept_snapshots(snapshots: Sequence[Snapshot], saved: SavedGroup) -> list[Snapshot]:
+    """Return the snapshots that stay until an operator removes them: diverged ones, and those that were set aside.
+
+    So does one from before a job once the group has ended, because removing a bad migration restarts the group.
+    """
+    record, node = saved.voter.record, saved.voter.node
+    kept = {s.position for s in last_of_each_line(snapshots) if not is_in_lineage(record, s.position)}
+    kept.update(each for each in before_jobs(snapshots, saved) if is_former(record, each))
+    return [s for s in snapshots if s.kept_on == node or s.position in kept]
 
 
 def why_kept(snapshot: Snapshot, record: Record) -> str:
@@ -92,8 +108,8 @@ def surplus(
     snapshots: Sequence[Snapshot],
     node: NodeId,
     needed: Collection[Position],
-    limit_bytes: int,
-    preferred: Collection[Position | None] = (),
+    limit_bytes: float,
+    preferred: Collection[Position] = (),
 ) -> list[Snapshot]:
     """Return the snapshots to delete so that the history fits ``limit_bytes``. ``snapshots`` is sorted by position.
 
@@ -133,7 +149,7 @@ def _interval_s(earlier: Snapshot, later: Snapshot) -> float:
     return max(0.0, later.taken_s - earlier.taken_s)
 
 
-def _most_redundant(snapshots: Sequence[Snapshot], preferred: Collection[Position | None]) -> int:
+def _most_redundant(snapshots: Sequence[Snapshot], preferred: Collection[Position]) -> int:
     """Return the index of the inner snapshot whose removal leaves the smallest gap for its age."""
     ages = ages_s(snapshots)
 

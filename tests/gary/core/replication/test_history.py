@@ -6,9 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.replication.failover.protocol import Position, Record, Term
-from gary.core.replication.failover.records import Snapshot
+from gary.core.replication.failover.protocol import Position, Record, Term, Voter
+from gary.core.replication.failover.records import SavedGroup, Snapshot
 from gary.core.replication.store.history import HISTORY_MAX, kept_snapshots, surplus, why_kept
+from gary.volumes.replication.snapshots import Store
 
 Lineage = dict[Snapshot, frozenset[Position]]
 """Each snapshot, with its own position and those of all that it developed from."""
@@ -47,7 +48,8 @@ def test_thinning_keeps_every_write_and_all_that_is_needed(lineage: Lineage, lim
 def test_a_former_holder_keeps_every_write_that_the_home_lacks(lineage: Lineage) -> None:
     home = list(lineage)[-1]
 
-    kept = kept_snapshots(list(lineage), Record(home.position.term, ancestors=home.ancestors), "A")
+    voter = Voter("A", record=Record(home.position.term, ancestors=home.ancestors))
+    kept = kept_snapshots(list(lineage), SavedGroup(Store("d", "shop", "g", "db/1"), voter))
 
     assert all(any(snapshot.position in lineage[other] for other in (home, *kept)) for snapshot in lineage)
 

@@ -73,7 +73,7 @@ def _readers(original: Deployment) -> list[NodeId]:
 
 async def _count_copies(here: CommandedNode, original: Deployment, snapshot: str) -> dict[NodeId, int]:
     """Return the members that have ``snapshot``, or else any intact one, each with its number of copies."""
-    groups = [group for group in await survey_held(here, original) if group.spec is not None]
+    groups = [group for group in await survey_held(here, original) if group.spec is not None or snapshot]
     if not groups:
         message = f"cannot drill {original.name} from a copy: it has no replicated data"
         raise CommandError(ErrorCode.CONFLICT, message, backup_advice(original.state))
