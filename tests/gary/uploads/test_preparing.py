@@ -6,7 +6,9 @@ import errno
 import hashlib
 import io
 import os
+import random
 import tarfile
+import threading
 import tracemalloc
 from collections.abc import Iterator
 from dataclasses import replace
@@ -21,7 +23,9 @@ from gary.daemon.access.host_access import check_links
 from gary.runtime.errors import StartRefused
 from gary.spec import File, FileKind, Mount, MountType, Payload, Service
 from gary.spec.host_data import FILE, UNKNOWN
+from gary.transfer.base import Blob
 from gary.transfer.images.blob_store import Store
+from gary.transfer.images.packing import Packing
 from gary.uploads.archives import remove
 from gary.uploads.directories import MountDirs
 from gary.uploads.errors import MountError
@@ -140,6 +144,17 @@ def test_a_large_file_takes_little_memory(node: Node) -> None:
         assert tracemalloc.get_traced_memory()[1] < 10_000_000
     finally:
         tracemalloc.stop()
+
+
+@pytest.mark.parametrize("read_only", [False, True])
+def test_an_upload_that_is_stored_as_a_delta_is_unpacked(node: Node, read_only: bool) -> None:
+    large = random.Random(1).randbytes(1_500_000)
+    new, old = (node.stored(packed(ROOT, entry("a", word), entry("large", large))) for word in (b"new", b"old"))
+    blobs = [Blob(each.digest, each.size_bytes) for each in (new, old)]
+    Packing(node.store, "shop", threading.Event()).run(blobs, blobs[1:])
+    assert not node.store.path("shop", old.digest).exists()
+    path = node.prepare(node.mount(old, read_only=read_only))
+    assert ((path / "a").read_bytes(), (path / "large").read_bytes() == large) == (b"old", True)
 
 
 def test_a_corrupt_blob_is_deleted(node: Node) -> None:
