@@ -7,8 +7,8 @@ means that gossip does not have to reach every node. If a difference stays unexp
 full sync:
 
     initiator              peer
-    Buckets           ->                 one hash per bucket of node ids
-                      <-   Versions      record versions in the buckets that differ
+    Buckets           ->                 one hash per bucket of node ids, and in a large cluster per sub-bucket
+                      <-   Versions      record versions in the buckets or sub-buckets that differ
     Records, Wanted   ->                 the initiator's newer records; a request for the peer's newer ones
                       <-   Records
 
@@ -24,7 +24,7 @@ from typing import Final
 
 from gossip.backoff import Backoff
 from gossip.membership.config import SwimConfig
-from gossip.membership.digest import BUCKETS, Digest, Fact
+from gossip.membership.digest import BUCKETS, LATEST_MAX, SUB_BUCKETS, Digest, Fact, id_starts
 from gossip.membership.directory import Directory, Publication
 from gossip.membership.member import Claim, Incarnation, Member
 from gossip.membership.member_table import Membership
@@ -35,6 +35,8 @@ from gossip.transport import Lane, Peer
 
 _VERSIONS_MAX: Final = 1024
 _WANTED_MAX: Final = 4096
+# With fewer members, the hashes of the sub-buckets take more bytes than the versions that they save.
+_DIVIDED_MEMBERS_MIN: Final = 4 * BUCKETS
 # Encoded sizes, rounded up. They are used to split replies into several messages.
 _CLAIM_SIZE_BYTES: Final = 128
 _PUBLICATION_SIZE_BYTES: Final = 64
@@ -143,11 +145,16 @@ class AntiEntropy:
             return
         if self._outbox.has_view_news and now < self._started_at + self._config.sync_interval_max_s:
             return
+        # During a burst of updates, a sync would fetch what gossip is about to bring.
+        is_burst = len(self._outbox.membership_news) + len(self._outbox.advertisement_news) > LATEST_MAX
+        if is_burst and now < self._in_sync_at + self._config.sync_interval_max_s:
+            return
         self._started_at = now
         self._not_before = now + self._interval_s
         self._interval_s = self._backoff.after(self._interval_s)
         self._counters["syncs_started"] += 1
-        self._outbox.send(peer, Lane.BULK, Buckets(self._digest.buckets))
+        short_hashes = self._digest.short_hashes if len(self._membership) >= _DIVIDED_MEMBERS_MIN else b""
+        self._outbox.send(peer, Lane.BULK, Buckets(self._digest.buckets, short_hashes))
 
     def reset_backoff(self) -> None:
         """Reset the sync backoff, because the last sync changed the local membership state."""
@@ -161,8 +168,7 @@ class AntiEntropy:
             return
         chosen: list[int] = []
         versions: list[Version] = []
-        hashes = zip(self._digest.buckets, message.hashes, strict=True)
-        for bucket, nodes in self._nodes_in([n for n, (own, theirs) in enumerate(hashes) if own != theirs]).items():
+        for bucket, nodes in self._nodes_in(self._digest.differing(message.hashes, message.short_hashes)).items():
             if versions and len(versions) + len(nodes) > _VERSIONS_MAX:
                 break
             chosen.append(bucket)
@@ -179,7 +185,7 @@ class AntiEntropy:
             return
         theirs = {version.node: version for version in message.versions}
         wanted = [version.node for version in message.versions if self._is_newer(version)]
-        chosen = [bucket for bucket in dict.fromkeys(message.buckets) if bucket < BUCKETS]
+        chosen = [bucket for bucket in dict.fromkeys(message.buckets) if bucket < BUCKETS + SUB_BUCKETS]
         newer = [
             node
             for nodes in self._nodes_in(chosen).values()
@@ -234,14 +240,12 @@ class AntiEntropy:
         return self._step_limits[type(message)].allows(peer.node, now)
 
     def _nodes_in(self, buckets: Iterable[int]) -> dict[int, list[str]]:
-        """Return the member ids in each of the hash ``buckets``. Scanning all members is cheaper than an index."""
+        """Return the member ids in each bucket or sub-bucket. Scanning all members is cheaper than an index."""
         found: dict[int, list[str]] = {bucket: [] for bucket in buckets}
-        nodes_of = {f"{byte:02x}": found[byte % BUCKETS] for byte in range(256) if byte % BUCKETS in found}
-        if nodes_of:
-            for node in self._membership.nodes():
-                nodes = nodes_of.get(node[:2])
-                if nodes is not None:
-                    nodes.append(node)
+        starts = {start: nodes for bucket, nodes in found.items() for start in id_starts(bucket)}
+        for length in sorted({*map(len, starts)}):
+            for node in [node for node in self._membership.nodes() if node[:length] in starts]:
+                starts[node[:length]].append(node)
         return found
 
     def _version(self, node: str) -> Version:

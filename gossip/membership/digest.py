@@ -5,13 +5,17 @@ version. A change XORs the digest with the fingerprints of the old and the new r
 the XOR of all changes that only one of the nodes has seen. Finding the recent changes that add up to that difference
 means solving 64 linear equations over GF(2) with fewer unknowns. There is at most one solution, except with a
 probability of 1 in 2^24.
+
+To find older differences, two nodes compare one hash per bucket of node ids. A bucket of a large cluster has many
+members, so it is divided into sub-buckets with short hashes. Sub-buckets are numbered after the buckets.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import lru_cache
 from hashlib import blake2b
+from struct import Struct
 from typing import Final
 
 from gossip.membership.directory import Publication
@@ -19,17 +23,22 @@ from gossip.membership.member import Member
 from gossip.membership.messages import HASH_SIZE_BYTES
 
 BUCKETS: Final = 64
+SUB_BUCKETS: Final = 1024
 LATEST_MAX: Final = 40
 """Number of recent changes searched for those a peer is missing. More find more, but also give more false matches."""
 
 _HASHES_REMEMBERED_MAX: Final = 2048
+_PER_BUCKET: Final = SUB_BUCKETS // BUCKETS
+_SHORT_HASHES: Final = Struct(f">{SUB_BUCKETS}H")
 
 Fact = Member | Publication
 
 
-def bucket_of(node: str) -> int:
-    """Return the hash bucket of a node id. Node ids are hashes, so their first byte is evenly distributed."""
-    return int(node[:2], 16) % BUCKETS
+def id_starts(bucket: int) -> list[str]:
+    """Return how the node ids of a bucket or sub-bucket can start. They are hashes, so they are spread evenly."""
+    if bucket < BUCKETS:
+        return [f"{start:02x}" for start in range(bucket, 16**2, BUCKETS)]
+    return [f"{start:03x}" for start in range(bucket - BUCKETS, 16**3, SUB_BUCKETS)]
 
 
 def fingerprint(fact: Fact | None) -> int:
@@ -107,6 +116,7 @@ class Digest:
 
     def __init__(self, known: Iterable[Fact] = ()) -> None:
         self._buckets = [0] * BUCKETS
+        self._short_hashes = bytearray(_SHORT_HASHES.size)
         self._total = 0
         self._changes = Changes()
         for fact in known:
@@ -123,6 +133,23 @@ class Digest:
     def buckets(self) -> tuple[int, ...]:
         """The hashes of the membership state, one per bucket of node ids."""
         return tuple(self._buckets)
+
+    @property
+    def short_hashes(self) -> bytes:
+        """Two bytes of the hash of each sub-bucket."""
+        return bytes(self._short_hashes)
+
+    def differing(self, buckets: Sequence[int], short_hashes: bytes) -> list[int]:
+        """Return the sub-buckets in which a peer with these hashes differs, or whole buckets where they do not tell."""
+        found: list[int] = []
+        own = self._short_hashes
+        is_divided = len(short_hashes) == len(own)
+        mine, theirs = _SHORT_HASHES.unpack(own), _SHORT_HASHES.unpack(short_hashes if is_divided else own)
+        for bucket in range(BUCKETS):
+            if buckets[bucket] != self._buckets[bucket]:
+                places = range(bucket * _PER_BUCKET, (bucket + 1) * _PER_BUCKET)
+                found += [BUCKETS + place for place in places if mine[place] != theirs[place]] or [bucket]
+        return found
 
     def change(self, node: str, before: Fact | None, after: Fact | None) -> None:
         """Update the digest after a record about ``node`` changed from ``before`` to ``after``. None means absent."""
@@ -144,9 +171,13 @@ class Digest:
     def copy_from(self, other: Digest) -> None:
         """Copy the hashes of ``other`` and clear the log of recent changes."""
         self._buckets = other._buckets.copy()
+        self._short_hashes = other._short_hashes.copy()
         self._total = other._total
         self._changes = Changes()
 
     def _add(self, node: str, change: int) -> None:
-        self._buckets[bucket_of(node)] ^= change
+        place = int(node[:3], 16) % SUB_BUCKETS
+        self._buckets[place // _PER_BUCKET] ^= change
+        self._short_hashes[2 * place] ^= change & 0xFF
+        self._short_hashes[2 * place + 1] ^= change >> 8 & 0xFF
         self._total ^= change

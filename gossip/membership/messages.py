@@ -103,9 +103,13 @@ class Nack:
 
 @dataclass(frozen=True, slots=True)
 class Buckets:
-    """Step 1 of a membership state sync (anti-entropy): the sender's hash for each bucket of node ids."""
+    """Step 1 of a membership state sync (anti-entropy): the sender's hash for each bucket of node ids.
+
+    ``short_hashes``: see ``Digest``. A small cluster leaves them out, and Gary 0.17 ignores them.
+    """
 
     hashes: tuple[int, ...]
+    short_hashes: bytes = b""
 
 
 @dataclass(slots=True, init=False, unsafe_hash=True)
@@ -317,6 +321,13 @@ def _encode_publication(publication: Publication) -> list[Any]:
     return [bytes.fromhex(publication.node), *publication.version, list(advertisement.names), advertisement.body]
 
 
+def _encode_buckets(kind: int, buckets: Buckets) -> list[Any]:
+    fields: list[Any] = [kind, [_encode_hash(value) for value in buckets.hashes]]
+    if buckets.short_hashes:
+        fields.append(buckets.short_hashes)
+    return fields
+
+
 def _encode_version(version: Version) -> list[Any]:
     return [bytes.fromhex(version.node), *version.incarnation, version.rank, *version.published]
 
@@ -496,7 +507,7 @@ _ENCODERS: dict[type, tuple[int, Callable[[int, Any], list[Any]]]] = {
     Nack: (4, lambda kind, m: [kind, m.sequence]),
     Claim: (5, lambda kind, m: [kind, *_encode_claim(m)]),
     Publication: (6, lambda kind, m: [kind, *_encode_publication(m)]),
-    Buckets: (7, lambda kind, m: [kind, [_encode_hash(value) for value in m.hashes]]),
+    Buckets: (7, _encode_buckets),
     Versions: (8, lambda kind, m: [kind, list(m.buckets), [_encode_version(version) for version in m.versions]]),
     Wanted: (9, lambda kind, m: [kind, [bytes.fromhex(node) for node in m.nodes]]),
     Records: (
@@ -518,7 +529,7 @@ _READERS: dict[int, Callable[[tuple[Any, ...]], Message]] = {
     4: lambda f: Nack(_integer(f[1])),
     5: _read_claim,
     6: _read_publication,
-    7: lambda f: Buckets(tuple(_hash(value) for value in _sequence(f[1]))),
+    7: lambda f: Buckets(tuple(_hash(value) for value in _sequence(f[1])), _bytes(f[2]) if len(f) > 2 else b""),
     8: lambda f: Versions(
         tuple(_integer(bucket) for bucket in _sequence(f[1])),
         tuple(_read_version(version) for version in _sequence(f[2])),

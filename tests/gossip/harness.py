@@ -240,6 +240,7 @@ class Solo:
     def __init__(
         self,
         *,
+        number: int = 1,
         config: SwimConfig = CONFIG,
         seed: int = 0,
         knows: Sequence[int] = (),
@@ -247,7 +248,7 @@ class Solo:
         versions: VersionRange = VERSIONS,
         mark: int = 0,
     ) -> None:
-        self.swim = make_swim(1, config=config, seed=seed, expelled=expelled, versions=versions, mark=mark)
+        self.swim = make_swim(number, config=config, seed=seed, expelled=expelled, versions=versions, mark=mark)
         self._versions = versions
         self.overheard: Callable[[bytes], None] = lambda data: None
         self.config = config
@@ -260,8 +261,8 @@ class Solo:
         self._timers: list[tuple[float, int, Timer]] = []
         self._order = 0
         self.perform(self.swim.start(self.now))
-        for number in knows:
-            self.hears(number, alive(number))
+        for known in knows:
+            self.hears(known, alive(known))
         self.forget()
 
     def forget(self) -> None:

@@ -64,7 +64,7 @@ def messages_about(
         st.builds(Ack, integers, hashes, marks),
         st.builds(PingRequest, integers, nodes),
         st.builds(Nack, integers),
-        st.builds(Buckets, st.lists(hashes, max_size=8).map(tuple)),
+        st.builds(Buckets, st.lists(hashes, max_size=8).map(tuple), st.binary(max_size=8)),
         st.builds(Versions, st.lists(integers, max_size=4).map(tuple), st.lists(versions, max_size=4).map(tuple)),
         st.builds(Wanted, st.lists(nodes, max_size=4).map(tuple)),
         st.builds(Records, st.lists(claims, max_size=3).map(tuple), st.lists(publications, max_size=3).map(tuple)),

@@ -1,14 +1,17 @@
 """Complete clusters in simulated time: failure detection, partitions, packet loss, and idle traffic."""
 
 import statistics
+from collections.abc import Callable
 
 import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from gossip import Advertisement, Peer, Status, SwimConfig
-from gossip.membership.digest import BUCKETS, bucket_of
+from gossip import Advertisement, Incarnation, Member, Peer, Roll, Status, SwimConfig
+from gossip.membership.digest import BUCKETS, LATEST_MAX, Digest
+from gossip.membership.directory import Publication
 from gossip.membership.messages import Buckets, Message, Records, Versions, Wanted
+from simulations import gossip_cluster
 from simulations.gossip_cluster import Agent
 from tests.gossip.harness import (
     CONFIG,
@@ -143,7 +146,7 @@ def test_a_member_that_is_down_everywhere_is_learned_as_dead() -> None:
 def test_a_comparison_sends_only_the_differences() -> None:
     solo = Solo(knows=[2, 3, 4])
     theirs = list(buckets_of(solo.swim))
-    theirs[bucket_of(node_id(3))] ^= 1
+    theirs[int(node_id(3)[:2], 16) % BUCKETS] ^= 1
     solo.forget()
     solo.hears(2, Buckets(tuple(theirs)))
     (versions,) = solo.sent_to(2, Versions)
@@ -151,6 +154,58 @@ def test_a_comparison_sends_only_the_differences() -> None:
     solo.hears(2, Versions(versions.buckets, ()))
     (records,) = solo.sent_to(2, Records)
     assert records.claims == (alive(3),)
+
+
+def pair_among(count: int, differences: int) -> tuple[Solo, Solo]:
+    """Return the nodes 1 and 2 of a cluster of ``count``. Each alone has the advertisements of some other members."""
+    others = [
+        Member(gossip_cluster.node_id(index), f"other:{index}", Incarnation(1, 0), Status.ALIVE)
+        for index in range(1, count - 1)
+    ]
+    pair = Solo(), Solo(number=2)
+    for solo, first in zip(pair, (0, differences), strict=True):
+        news = [Publication(each.node, Incarnation(1, 1), Advertisement()) for each in others[first:][:differences]]
+        solo.swim.adopt(Roll([alive(1).member, alive(2).member, *others], news), solo.now)
+    return pair
+
+
+def compare(one: Solo, other: Solo, arrives: Callable[[Buckets], Buckets] = lambda buckets: buckets) -> int:
+    """Let ``one`` start a comparison, run it to its end, and return the number of versions that it took."""
+    one.hears(2, ping(2, digest=other.swim.digest))
+    other.hears(1, *map(arrives, one.sent_to(2, Buckets)))
+    (versions,) = other.sent_to(1, Versions)
+    one.hears(2, versions)
+    other.hears(1, *one.sent_to(2, Records), *one.sent_to(2, Wanted))
+    one.hears(2, *other.sent_to(1, Records))
+    return len(versions.versions)
+
+
+def test_one_comparison_in_a_large_cluster_repairs_many_differences_with_a_few_versions_each() -> None:
+    one, other = pair_among(3000, differences=40)
+    assert compare(one, other) < 4 * 80
+    assert one.swim.digest == other.swim.digest
+
+
+@pytest.mark.parametrize("short_hashes", [b"", b"odd"])
+def test_a_peer_without_usable_short_hashes_is_compared_by_whole_buckets(short_hashes: bytes) -> None:
+    one, other = pair_among(3000, differences=2)
+    assert compare(one, other, lambda buckets: Buckets(buckets.hashes, short_hashes)) > 4 * 40
+    assert one.swim.digest == other.swim.digest
+
+
+def test_a_difference_that_the_short_hashes_miss_is_found_in_its_whole_bucket() -> None:
+    digest = Digest([alive(3).member])
+    assert digest.differing(Digest().buckets, digest.short_hashes) == [int(node_id(3)[:2], 16) % BUCKETS]
+
+
+def test_a_comparison_waits_for_the_end_of_a_burst_of_updates_but_not_for_ever() -> None:
+    solo = Solo(knows=[2])
+    solo.hears(2, ping(2, digest=solo.swim.digest))
+    solo.hears(2, *map(alive, range(3, 3 + 2 * LATEST_MAX)))
+    for wait_s, comparisons in ((10.0, 0), (solo.config.sync_interval_max_s, 1)):
+        solo.stands_still(wait_s)
+        solo.hears(2, ping(2, digest=1))
+        assert len(solo.sent_to(2, Buckets)) == comparisons
 
 
 def test_comparisons_are_answered_at_a_bounded_rate() -> None:
