@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Sequence, Set
 from typing import NamedTuple
 
+from gary.core.agent import Agent
 from gary.model.identity import NodeId
 from gossip import Layered
 from simulations.host import Host
@@ -21,6 +22,21 @@ class TableVersion(NamedTuple):
         return cls(table, table.changes)
 
 
+def shared_table(hosts: Sequence[Host]) -> dict[NodeId, int]:
+    """Return the table of live nodes that agents of a formed cluster began with, or an empty one.
+
+    Their tables are compared by their few differences from it, not entry by entry.
+    """
+    return next(
+        (host.agent.alive.base for host in hosts if isinstance(host.agent, Agent) and host.agent.alive.base), {}
+    )
+
+
+def differences(table: Layered[NodeId, int], shared: dict[NodeId, int]) -> dict[NodeId, int | None]:
+    """Like ``Layered.differences``, which the tables of released agents lack."""
+    return (table if isinstance(table, Layered) else Layered(dict(table.items()))).differences(shared)
+
+
 class ViewChecker:
     """Finds agents whose list of live nodes is wrong. The result is cached until the list changes."""
 
@@ -34,13 +50,18 @@ class ViewChecker:
         if truth != self._truth:
             self._truth = truth
             self._judged.clear()
-        return [host for host in members if not self._is_right(host)]
+        shared = shared_table(members)
+        expected = truth ^ shared.keys()
+        return [host for host in members if not self._is_right(host, shared, expected)]
 
-    def _is_right(self, host: Host) -> bool:
+    def _is_right(self, host: Host, shared: dict[NodeId, int], expected: Set[NodeId]) -> bool:
+        """``expected``: the nodes that have come or gone since ``shared``."""
         assert host.agent is not None
         alive = host.agent.alive
         edition, judged = TableVersion.of(alive), self._judged.get(host.name)
         if judged is None or judged[0] != edition:
-            is_right = len(alive) == len(self._truth) and self._truth.issuperset(alive)
+            is_right = len(alive) == len(self._truth) and expected == {
+                node for node, epoch in differences(alive, shared).items() if epoch is None or node not in shared
+            }
             judged = self._judged[host.name] = edition, is_right
         return judged[1]

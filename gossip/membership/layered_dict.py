@@ -93,6 +93,18 @@ class Layered(Generic[K, V]):
         """Iterate over the key-value pairs in insertion order."""
         return iter(self._merged().items())
 
+    @property
+    def base(self) -> dict[K, V]:
+        """The shared dict, or an empty one. Do not modify it."""
+        return self._base
+
+    def differences(self, other: dict[K, V]) -> dict[K, V | None]:
+        """Return the entries that ``other`` lacks, and None for the keys that only it has. Fast for the ``base``."""
+        entries = self._own if other is self._base else self._merged()
+        gone = self._removed if other is self._base else other
+        changed = {key: value for key, value in entries.items() if other.get(key) != value}
+        return {key: None for key in gone if key not in entries} | changed
+
     def _merged(self) -> dict[K, V]:
         if not self._base:
             return self._own

@@ -13,11 +13,11 @@ from gary.core.deployments.scheduling.assignment import (
     witnesses_needed,
 )
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.model.identity import DeploymentId
+from gary.model.identity import DeploymentId, NodeId
 from simulations.checkers.base import Checker
 from simulations.cluster import Cluster
 from simulations.host import Host
-from simulations.visibility import TableVersion
+from simulations.visibility import TableVersion, differences, shared_table
 
 Known = tuple[object, ...]
 """All inputs that a placement decision may depend on. The identity of the deciding node is not one of them."""
@@ -31,11 +31,14 @@ class Decisions(Checker):
 
     def __init__(self) -> None:
         super().__init__()
+        self._shared: dict[NodeId, int] | None = None
         self._alive: dict[str, tuple[TableVersion, int]] = {}
         self._decided: dict[tuple[str, DeploymentId], tuple[Known, object]] = {}
 
     def look(self, cluster: Cluster) -> None:
         decided: dict[Known, tuple[str, object]] = {}
+        if self._shared is None:
+            self._shared = shared_table(cluster.live())
         for host in cluster.live():
             assert host.agent is not None
             for id, deployment in host.agent.deployments.items():
@@ -68,7 +71,10 @@ class Decisions(Checker):
         assert host.agent is not None
         edition, seen = TableVersion.of(host.agent.alive), self._alive.get(host.name)
         if seen is None or seen[0] != edition:
-            seen = self._alive[host.name] = edition, hash(frozenset(edition.table.items()))
+            seen = self._alive[host.name] = (
+                edition,
+                hash(frozenset(differences(edition.table, self._shared or {}).items())),
+            )
         return seen[1]
 
 

@@ -33,6 +33,8 @@ def test_a_table_layered_on_a_base_behaves_like_a_dict(
         assert list(table) == list(expected)
         assert list(table.values()) == list(expected.values())
         assert len(table) == len(expected)
+        differences = {key: expected.get(key) for key in range(13) if expected.get(key) != base.get(key)}
+        assert table.differences(base) == table.differences(before) == differences
         assert [(key in table, table.get(key)) for key in range(13)] == [
             (key in expected, expected.get(key)) for key in range(13)
         ]

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import lru_cache
 from ipaddress import ip_network
 from typing import Any
 
@@ -433,6 +434,12 @@ def _subnets(value: Any) -> tuple[str, ...]:
     return tuple(str(ip_network(text)) for text in _texts(value))
 
 
+@lru_cache(32)
+def _shared(value: Capabilities | Policy) -> Any:
+    """Most nodes have equal values. One object for all of them takes less memory, and is compared by its identity."""
+    return value
+
+
 def decode_resources(fields: Any) -> AvailableResources:
     node, name, labels, runtimes, cpus, memory, containers, ports, accepting = _list(fields)[:9]
     if not isinstance(labels, dict) or len(labels) > 1000:
@@ -447,8 +454,8 @@ def decode_resources(fields: Any) -> AvailableResources:
         free_containers=_signed(containers),
         ports=frozenset((_number(port), _text(protocol)) for port, protocol in _list(ports)),
         accepting=accepting is True,
-        abilities=_capabilities(fields[9:14] + fields[18:19]),
-        policy=Policy(*map(_texts, fields[14:18])),
+        abilities=_shared(_capabilities(fields[9:14] + fields[18:19])),
+        policy=_shared(Policy(*map(_texts, fields[14:18]))),
         memory=MemoryRoom(*map(_signed, _list(fields[19])[:4])) if any(fields[19:20]) else None,
     )
 

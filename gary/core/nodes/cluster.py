@@ -180,7 +180,11 @@ class Cluster:
 
     def update_profile(self, node: NodeId, profile: Profile) -> NodeChange:
         """Store a peer's profile, and return how it changed."""
-        before, host_epoch = self._profiles.get(node), self.host_epoch(node)
+        before = self._profiles.get(node)
+        if before is not None and before.apart_from_free == profile.apart_from_free and node not in self._returned:
+            self._profiles[node] = profile  # The common case: a replica has started or stopped there.
+            return NodeChange.NONE if before.free == profile.free else NodeChange.CAPACITY
+        host_epoch = self.host_epoch(node)
         self._profiles[node] = profile
         self.zones.note_peers([profile.room])
         self.update_conditions(node, profile)
@@ -455,9 +459,12 @@ class Cluster:
         profile = self._profiles.get(node)
         return None if profile is None else profile.room
 
-    def ca_key_holders(self) -> list[NodeId]:
-        """Return the live peers that report holding the cluster's CA key, or being entitled to a new one, sorted."""
-        others = ((node, self._profiles.get(node)) for node in sorted(self.alive) if node != self._node)
+    def ca_key_holders(self, among: Iterable[NodeId] = ()) -> list[NodeId]:
+        """Return the live peers that report holding the cluster's CA key, or being entitled to a new one, sorted.
+
+        ``among``: the live nodes to consider, if not all.
+        """
+        others = ((node, self._profiles.get(node)) for node in sorted(among or self.alive) if node != self._node)
         return [node for node, profile in others if profile is not None and profile.vouches]
 
     def unreachable_ca_key_holders(self) -> list[NodeId]:

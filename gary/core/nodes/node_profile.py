@@ -102,7 +102,12 @@ class Profile:
         own = self.reads, self.version, self.tunnel_port, self.keeps, self.is_drained, self.faults, self.unreachable
         return _room_features(self.room), own
 
-    @property
+    @cached_property
+    def apart_from_free(self) -> tuple[object, ...]:
+        """Everything that stays the same when only the node's replicas change."""
+        return _room_features(self.room), _own_parts(self)
+
+    @cached_property
     def free(self) -> object:
         """The other parts of ``room``, which change with the node's replicas."""
         return _capacity(self.room)
@@ -129,6 +134,9 @@ class Profile:
         """Return ``used`` of a decoded profile without the memory that rounding may have added."""
         used = self.used()
         return replace(used, memory_bytes=max(0, used.memory_bytes - MEMORY_STEP_BYTES))
+
+
+_own_parts: Final = attrgetter(*[each.name for each in fields(Profile) if each.name not in ("room", "containers")])
 
 
 def encode_profile(profile: Profile) -> bytes:

@@ -6,14 +6,20 @@ import re
 
 import pytest
 
+from gary.core.access.trust.renewal import SAMPLED_NODES
 from gary.core.nodes import advertising, node_profile
+from gary.core.nodes.cluster import Cluster as NodeTable
 from gary.storage.base import Table
-from gossip.membership import view
+from gossip import Layered
+from gossip.membership import antientropy, view
 from gossip.membership.swim import PEERS_MAX
 from simulations import fault_schedule
+from simulations.checkers.decisions import Decisions
 from simulations.cluster import Cluster
+from simulations.releases.archive import releases
 from simulations.run import Run
 from simulations.scenarios.model import Deployments, Hosts, RandomFaults, Scenario
+from simulations.visibility import ViewChecker
 from tests.simulations.support import app, deployed
 
 
@@ -48,6 +54,65 @@ def test_all_hosts_share_one_encoding_and_one_check_of_an_advertisement(monkeypa
     assert all(host.agent.here.cluster.is_drained(drained.node) for host in cluster.hosts)
     assert len(encoded) <= 2, "once by its author, and once for all others"
     assert len(checked) == 1
+
+
+def test_a_peer_derives_nothing_again_when_only_the_free_capacity_changes(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = Cluster(6, seed=1)
+    cluster.form()
+    peers = cluster.hosts[-1].agent.here.cluster
+    before = {host.node: peers.advertised(host.node) for host in cluster.hosts[:-1]}
+    monkeypatch.setattr(peers, "update_conditions", lambda node, report: pytest.fail("derived again"))
+    deployed(cluster, cluster.hosts[0], app(60))
+    cluster.run(2.0)
+    rooms = list(map(peers.advertised, before))
+    assert all(room.free_containers < before[room.node].free_containers for room in rooms)
+    assert len({id(room.abilities) for room in rooms}) == len({id(room.policy) for room in rooms}) == 1
+
+
+def test_the_checkers_compare_the_live_nodes_without_reading_each_table(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = Cluster(12, seed=1)
+    cluster.form()
+    deployed(cluster, cluster.hosts[0], app(3))
+    mistaken, dead = cluster.hosts[-2], cluster.hosts[-1].node
+    cluster.kill(cluster.hosts[-1])
+    assert cluster.run_until(cluster.sees_all, 20.0)
+    mistaken.agent.alive[dead] = mistaken.agent.alive.pop(cluster.hosts[0].node)
+    for method in ("__iter__", "_merged"):
+        monkeypatch.setattr(Layered, method, lambda table: pytest.fail("read a whole table"))
+    assert ViewChecker().with_wrong_view(cluster.live()) == [mistaken]
+    Decisions().look(cluster)
+
+
+@pytest.mark.long
+def test_after_a_rotation_a_node_looks_for_the_ca_key_among_a_sample(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster, sizes, holders = Cluster(SAMPLED_NODES + 6, seed=1), set(), NodeTable.ca_key_holders
+    cluster.form()
+    cluster.answer(cluster.hosts[0], "rotate", {"overlap_s": 3600})
+
+    def recorded(table: NodeTable, *among: list[str]) -> list[str]:
+        sizes.add(len(found := holders(table, *among)))
+        return found
+
+    monkeypatch.setattr(NodeTable, "ca_key_holders", recorded)
+    assert cluster.run_until(lambda: all(host.agent.standing.vouches for host in cluster.hosts), 60.0, 1.0)
+    assert max(sizes) <= SAMPLED_NODES
+
+
+@pytest.mark.long
+def test_a_node_of_the_last_release_answers_a_comparison_with_sub_buckets(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(antientropy, "_DIVIDED_MEMBERS_MIN", 0)
+    cluster = Cluster(2, seed=1)
+    new, old = cluster.hosts
+    old.release = releases()[-1]
+    cluster.form()
+    cluster.run(3.0)
+    # Only the current node finds the difference, and only the released one has the record.
+    monkeypatch.setattr(old.agent.swim._reconciliation, "heard", lambda *arguments: None)
+    lost = new.agent.swim.publication(old.node)
+    new.agent.swim.directory.forget(old.node)
+    new.agent.swim._view.digest.change(old.node, lost, None)
+    assert cluster.run_until(lambda: new.agent.swim.publication(old.node) == lost, 10.0)
+    assert new.agent.swim.counters()["syncs_started"]
 
 
 def test_stored_peers_are_replaced_when_they_go_down_and_not_when_others_return() -> None:

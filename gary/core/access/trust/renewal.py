@@ -31,6 +31,8 @@ SPREAD_S = 0.05
 """Renewal reopens all of a node's connections, so renewals are spread over this much time per node in the cluster."""
 SPREAD_MAX_S = 60.0
 SPREAD_URGENT_MAX_S = 2.0
+SAMPLED_NODES = 64
+"""After a rotation, every node asks several times. So it looks for a node with the CA key among this many first."""
 CHECK_S = 3600.0
 NO_GUEST = bytes(31) + b"\1"
 """A placeholder seed for ``MakeKeys`` when no temporary join key is needed."""
@@ -112,7 +114,9 @@ class Renewal:
             certify = Certify(root.certificate, secret.tls_key, self._keys.tls_public, here.node)
             here.questions.ask(certify, lambda answer: self._certified(root.public, answer), self._failed)
             return
-        ca_key_holders = here.cluster.ca_key_holders()
+        alive = here.cluster.alive
+        some = here.rng.sample(list(alive), SAMPLED_NODES) if len(alive) > SAMPLED_NODES else ()
+        ca_key_holders = here.cluster.ca_key_holders(some) or here.cluster.ca_key_holders()
         if ca_key_holders:
             self._request_from(here.rng.choice(ca_key_holders), self._keys)
 

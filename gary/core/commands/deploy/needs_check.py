@@ -115,7 +115,7 @@ class _Check:
                 f"{name_of_host(service)}. Another application's port may be on another host: to reach it, use a "
                 "shared network, publish it with 'mode: ingress', or give both services the same constraint"
             )
-        suitable, inventory = self._suitable(slots), self.here.inventory
+        suitable, inventory = self._suitable(slots) if needs else [], self.here.inventory
         lacks = {node: inventory.lack(node, needs) for node in suitable}
         able = [node for node in suitable if lacks[node] is None]
         rare = sorted({lack for lack in lacks.values() if lack and lack.kind is not NeedKind.PATH})  # See host_paths.

@@ -56,12 +56,16 @@ def capacity_warnings(spec: Spec, rooms: Sequence[AvailableResources]) -> list[s
     """
     found, rooms = [], [room for room in rooms if not room.only_votes] or rooms
     for service in _replicated(spec):
-        limits = [_limit(service, room) for room in rooms]
-        fitting = sum(count for count, _ in limits)
+        fitting, reasons = 0, set()
+        for count, why in (_limit(service, room) for room in rooms):
+            fitting += count
+            reasons.add(why)
+            if fitting >= service.replicas:
+                break
         if fitting < service.replicas:
             found.append(
                 f"{service.name}: at most {fitting} of {service.replicas} replicas fit on the available nodes "
-                f"({listed(sorted({why for _, why in limits}))}); the rest will wait for free capacity"
+                f"({listed(sorted(reasons))}); the rest will wait for free capacity"
             )
     found += [
         warning
