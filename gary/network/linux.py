@@ -165,14 +165,14 @@ class LinuxNetwork:
         return self._regained_at < since and (wanted == self._plan.requested or self._repaired_at < since)
 
     def _is_quiet(self, wanted: Wanted) -> bool:
-        """Whether the router is watched for damage, all live peers answer, and no device of the host has changed.
+        """Whether the router is watched for damage, no live peer is silent, and no device of the host has changed.
 
         Each new container changes the devices, so they count only for a periodic repair, for which nothing waits.
         """
         has_same_links = self._repaired_links == self._bridges.changes or wanted != self._plan.requested
         is_recent = time.monotonic() < self._repaired_at + _QUIET_S and has_same_links
         live = (peer for peer in self._plan.valid.peers if peer.is_probed or not peer.is_lost)
-        return self._is_kept_repaired and is_recent and all(map(self._paths.reaches, live))
+        return self._is_kept_repaired and is_recent and all(map(self._paths.trusts, live))
 
     async def answer_names(self, networks: Sequence[PrivateNetwork]) -> None:
         wanted = Wanted(tuple(networks))

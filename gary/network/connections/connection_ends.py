@@ -65,10 +65,14 @@ class Ends:
         return subnet is not None and address == subnet[1]
 
     def changes_since(self, before: Ends) -> set[Ip] | None:
-        """Return the addresses whose connections may have ended unnoticed, or None if any may have."""
+        """Return the addresses whose connections may have ended unnoticed, or None if any may have.
+
+        An address that has just been claimed counts once its container is healthy.
+        """
         if not before.peers.items() <= self.peers.items():
             return None
-        return {IPv4Address(address) for address, _ in before.standings.items() ^ self.standings.items()}
+        changed = before.standings.items() ^ self.standings.items()
+        return {IPv4Address(at) for at, standing in changed if at in before.standings or standing != Standing.EXPECTED}
 
     def verdict(self, address: Ip, *, answers: bool) -> Verdict:
         subnet, standing = self._subnet_of(address), self.standings.get(str(address))

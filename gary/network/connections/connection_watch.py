@@ -3,6 +3,8 @@
 After a change, the watch pings the addresses that the change concerns and that have connections. Once a verdict has
 held for some rounds, it probes the opposite ends. The router tracks most connections. The host tracks those to the
 ports that the engine publishes.
+
+A listing walks the kernel's whole hash table, which takes about 10 ms on a large host even without connections.
 """
 
 from __future__ import annotations
@@ -73,7 +75,9 @@ class ConnectionWatch:
     def follow(self, wanted: Wanted, silent: Collection[str]) -> None:
         """Take note of the state that has just been applied. See ``Ends`` for the arguments."""
         before, self._ends = self._ends, Ends(wanted, silent)
-        if (changed := self._ends.changes_since(before)) is None:
+        if not wanted.networks:  # No connection can exist, so the first network needs no check of all.
+            self._all_due_at = time.monotonic() + ALL_AGAIN_S
+        elif (changed := self._ends.changes_since(before)) is None:
             self._all_due_at = -math.inf
         else:
             self._changed |= changed

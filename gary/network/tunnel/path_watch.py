@@ -47,8 +47,9 @@ class PathWatch:
         elif self._targets.keys() - before.keys():
             self._is_due.set()
 
-    def reaches(self, peer: Peer) -> bool:
-        return bool(self._sizes.get(peer.probe_address))
+    def trusts(self, peer: Peer) -> bool:
+        """Whether ``peer`` answers, or is new and still has time for that."""
+        return bool(self._sizes.get(peer.probe_address, peer.probe_address in self._targets))
 
     @property
     def silent(self) -> frozenset[str]:

@@ -67,14 +67,18 @@ def test_a_periodic_repair_skips_a_watched_router_until_a_device_changes() -> No
 
 
 @pytest.mark.soak
-def test_a_change_long_after_the_last_repair_runs_only_its_own_steps() -> None:
-    with hosts(1) as (host,):
+def test_a_change_long_after_the_last_repair_runs_only_its_own_steps_even_before_a_new_peer_answers() -> None:
+    with hosts(2) as (host, other):
         shop = network(SHOP, 1)
         set_up(host, Wanted((shop,)))
         time.sleep(_BURST_S)  # By now, the kernel has reported all of the setup's own changes.
         wait_until_quiet(host, Wanted((shop,)))
         time.sleep(_BURST_S)
-        assert not repairs_router(host, Wanted((replace(shop, names=(("new", ()),)),)))
+        renamed = replace(shop, names=(("new", ()),))
+        assert not repairs_router(host, Wanted((renamed,)))
+        peer = replace(other.peer(part(SHOP, 2)), probe_address="241.0.0.2", is_probed=True)
+        assert repairs_router(host, Wanted((renamed,), (peer,), probe_address="241.0.0.1"))
+        assert not repairs_router(host, Wanted((shop,), (peer,), probe_address="241.0.0.1"))
 
 
 def test_the_changes_after_a_lost_peer_returns_wait_for_no_repair() -> None:
