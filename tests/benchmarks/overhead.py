@@ -9,6 +9,7 @@ tests. A complete run takes about an hour and a half on two cores. An interrupte
 from __future__ import annotations
 
 import argparse
+import compileall
 import json
 import os
 import statistics
@@ -23,7 +24,7 @@ from pathlib import Path
 from rich.console import Console
 from rich.table import Table
 
-from tests.benchmarks import many_applications, many_services
+from tests.benchmarks import command_cpu, edited_mount, many_applications, many_services
 from tests.benchmarks.contestants import PRIVATE, Gary, Orchestrator, Swarm
 from tests.benchmarks.idle_usage import ENGINE, TOTAL, idle_usage
 from tests.benchmarks.many_applications import MANY, ManyApplications, Result
@@ -32,7 +33,8 @@ from tests.benchmarks.orchestrators import CONTAINERS, DEPLOY_TIMEOUT_S, HOSTS, 
 from tests.benchmarks.typical_host import deploy_typical
 from tests.engines.engines import missing_for_engines
 from tests.engines.hosts import Cluster, cluster
-from tests.engines.releases import PRESENT, REPOSITORY, Release, released
+from tests.engines.namespaces import run
+from tests.engines.releases import REPOSITORY, Release, installed, released
 from tests.engines.watch import at_least, watching
 
 SWARM, BASELINE, GARY = "Swarm", "0.17.0", "Gary"
@@ -76,7 +78,7 @@ def _service_rows(command: str) -> Iterator[Row]:
 FIRST_DEPLOY = Row(f"First deploy of {CONTAINERS} containers, s", "first deploy", 0.9, SWARM)
 EMPTY_CPU = Row("Idle CPU of a host with none, %", "empty host: CPU", 0.9, SWARM)
 TYPICAL_MEMORY = Row("Anonymous memory of the typical host, MB", "typical host: anonymous", 75)
-TYPICAL_CPU = Row("Its CPU, %", "typical host: CPU", 1.0, BASELINE)
+TYPICAL_CPU = Row("  its CPU, %", "typical host: CPU", 1.0, BASELINE)
 SIMULATED = Row("CPU time for a simulated minute of 3,000 hosts with faults, min", "simulated minute", 15)
 _MANY = f"{MANY} applications: "
 ROWS = (
@@ -85,6 +87,14 @@ ROWS = (
     Row(f"Failover with {MANY} applications, s", f"{_MANY}all without data run again", 1 / 3, SWARM),
     Row("The agents' CPU time per container, s", f"{_MANY}the agents' CPU time per replaced container", 0.5, BASELINE),
     *(row for command in many_services.COMMANDS for row in _service_rows(command)),
+    Row("CPU time of ps with 1 application, over docker ps", command_cpu.PS_ONE, 4),
+    Row(f"  with {command_cpu.MANY} applications", command_cpu.PS_MANY, 4),
+    Row("  of status, over docker inspect", command_cpu.STATUS, 4),
+    Row("  of volumes, over docker volume ls", command_cpu.VOLUMES, 4),
+    Row("  of importing Typer, over docker ps", command_cpu.FLOOR),
+    Row("CPU time for each line of logs -f, µs", command_cpu.LOG_LINE, 0.2, BASELINE),
+    Row(f"Sent to a host after a one-byte edit in {edited_mount.MEGABYTES} MB, MB", edited_mount.SENT, 1),
+    Row("  kept on a host, MB", edited_mount.KEPT, 1),
     TYPICAL_MEMORY,
     TYPICAL_CPU,
     Row(f"Idle CPU of a host with {MANY} applications, %", f"{_MANY}idle, {TOTAL}: CPU", 1.0, SWARM),
@@ -172,6 +182,8 @@ CASES = {
     "hundredth": Case(on_hosts(many_applications.HOSTS, last_deploy), 0),
     "many": Case(on_hosts(many_applications.HOSTS, full_hosts), 3),
     "services": Case(on_hosts(1, many_services.many_services), 3, (BASELINE, GARY)),
+    "commands": Case(on_hosts(command_cpu.HOSTS, command_cpu.command_cpu), 1, (BASELINE, GARY)),
+    "edit": Case(on_hosts(edited_mount.HOSTS, edited_mount.edited_mount), 1, (BASELINE, GARY)),
     "typical": Case(on_hosts(3, typical_host), 3, (BASELINE, GARY)),
     "empty": Case(on_hosts(HOSTS, empty_hosts), 3),
     "simulation": Case(without_engines(simulated_minute), 1, (GARY,)),
@@ -184,10 +196,11 @@ def contestant(name: str, *, has_same_python: bool) -> Orchestrator:
         return Swarm()
     if name == BASELINE:
         return Gary(released(BASELINE), BASELINE)
-    release = Release(REPOSITORY, released(BASELINE).python) if has_same_python else PRESENT
-    # As in an installation, even if Python may not write bytecode.
-    subprocess.run([release.python, "-m", "compileall", "-q", "crdt", "gossip", "gary"], cwd=REPOSITORY, check=True)
-    return Gary(release)
+    if has_same_python:
+        return Gary(installed(run(["git", "-C", str(REPOSITORY), "rev-parse", "HEAD"]).strip()))
+    for package in ("crdt", "gossip", "gary"):  # As in an installation, even if Python may not write bytecode.
+        compileall.compile_dir(REPOSITORY / package, quiet=1)
+    return Gary()
 
 
 def table(values: Mapping[str, Mapping[str, Sequence[float]]]) -> Table:
@@ -208,11 +221,11 @@ def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--case", choices=CASES, action="append", help="measure only this case (repeatable)")
     parser.add_argument("--only", choices=CONTESTANTS, action="append", help="only this contestant (repeatable)")
-    parser.add_argument("--repeats", type=int, help="runs of each case; default: 3, and 1 for the slowest")
+    parser.add_argument("--repeats", type=int, help="runs of each case; default: 3, or 1 if its figures vary little")
     parser.add_argument(
         "--same-python",
         action="store_true",
-        help=f"run Gary on the Python 3.11 or 3.12 and the libraries of {BASELINE}",
+        help=f"install the last commit for the Python that runs {BASELINE}",
     )
     add_cores_option(parser)
     parser.add_argument("--json", type=Path, help="also write all values to this file")
