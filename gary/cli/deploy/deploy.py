@@ -173,7 +173,6 @@ def deploy(
     from gary.cli.deploy.compose_files import ComposeSelection, read_application
     from gary.cli.deploy.older_nodes import check_no_older_nodes
     from gary.cli.deploy.skipped_services import check_none_is_deployed
-    from gary.cli.deploy.take_over import plan_take_over
     from gary.cli.deploy.unsaved_data import with_unsaved_data_warnings
     from gary.cli.images.drill_builds import with_own_tags
     from gary.cli.images.local_artifacts import prepare_artifacts
@@ -213,7 +212,11 @@ def deploy(
         with contextlib.ExitStack() as temporary_files:
             artifacts, app = PayloadSpool(temporary_files), found.spec.name
             bundle = create_bundle(found, client(context), body, artifacts)
-            planned = plan_take_over(client(context), bundle.spec, body) if take_over else None
+            planned = None
+            if take_over:
+                from gary.cli.deploy.take_over import plan_take_over
+
+                planned = plan_take_over(client(context), bundle.spec, body)
             if planned is not None:
                 planned.show(asks=not (dry_run or yes))
                 kept |= planned.images

@@ -19,11 +19,11 @@ from gary.cli.terminal import print_stderr
 from gary.docker_client import api_versions
 from gary.model.errors import CommandError, ErrorCode
 from gary.spec import Pin, Variant
-from gary.transfer.images.archives import ArchiveError, ArchiveSummary, summarize_archive
 from gary.transfer.images.image_identity import exact_name, id_in, pin_of
 
 if TYPE_CHECKING:
     from gary.runtime.other_containers import OtherContainer
+    from gary.transfer.images.archives import ArchiveSummary
 
 ANSWER_TIMEOUT_S: Final = 15.0
 _PARALLEL_INSPECTS: Final = 8
@@ -150,6 +150,8 @@ class Docker:
         return self._pin(name, inspected)
 
     def _pin(self, name: str, inspected: Mapping[str, Any]) -> Pin | None:
+        from gary.transfer.images.archives import ArchiveError  # Most deploys on a node let its agent look.
+
         try:
             if id := id_in(inspected):
                 pin: Pin | None = pin_of(name, inspected, id)
@@ -168,6 +170,7 @@ class Docker:
 
     def _summarize(self, inspected: Mapping[str, Any]) -> ArchiveSummary:
         """Find the config digests of an image in the containerd store, which ``docker inspect`` does not report."""
+        from gary.transfer.images.archives import summarize_archive
         from gary.transfer.images.engine_files import EngineFiles
 
         if summary := EngineFiles(self._info).summarize(inspected):

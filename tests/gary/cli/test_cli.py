@@ -875,8 +875,9 @@ def test_reading_a_compose_file_and_listing_changes_do_not_import_rich() -> None
 
 
 @pytest.mark.long
-def test_a_deploy_without_builds_does_not_import_the_placement_code() -> None:
-    assert "gary.core.deployments.scheduling.placement" not in loaded_by("import gary.cli.images.local_artifacts")
+def test_a_deploy_without_builds_imports_no_placement_code_and_no_reader_of_image_archives() -> None:
+    unused = {"gary.core.deployments.scheduling.placement", "gary.transfer.images.archives", "logging"}
+    assert not unused & loaded_by("import gary.cli.images.local_artifacts")
 
 
 def test_a_short_command_collects_no_garbage_from_its_start_to_its_exit() -> None:
