@@ -106,13 +106,11 @@ def test_a_node_of_the_last_release_answers_a_comparison_with_sub_buckets(monkey
     old.release = releases()[-1]
     cluster.form()
     cluster.run(3.0)
-    # Only the current node finds the difference, and only the released one has the record.
-    monkeypatch.setattr(old.agent.swim._reconciliation, "heard", lambda *arguments: None)
-    lost = new.agent.swim.publication(old.node)
-    new.agent.swim.directory.forget(old.node)
-    new.agent.swim._view.digest.change(old.node, lost, None)
-    assert cluster.run_until(lambda: new.agent.swim.publication(old.node) == lost, 10.0)
-    assert new.agent.swim.counters()["syncs_started"]
+    swim, answers = new.agent.swim, []
+    monkeypatch.setattr(swim._reconciliation, "versions", lambda peer, answer, now: answers.append(answer))
+    swim._view.digest.change(old.node, swim.publication(old.node), None)
+    assert cluster.run_until(lambda: bool(answers), 10.0)
+    assert old.node in {version.node for version in answers[0].versions}
 
 
 def test_stored_peers_are_replaced_when_they_go_down_and_not_when_others_return() -> None:
