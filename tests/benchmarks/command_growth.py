@@ -59,7 +59,7 @@ PASSWORDS = "RESTIC_PASSWORD=one\nAWS_ACCESS_KEY_ID=key\nAWS_SECRET_ACCESS_KEY=s
 class Sizes:
     """``removed``: applications that have left their data.
 
-    ``history``: the changes of ``shop``, which also cause events. ``backups`` also cause snapshots.
+    ``history``: the changes of ``shop``, which also cause events. A node keeps only 16 snapshots, so they have no size.
     """
 
     applications: int = 5

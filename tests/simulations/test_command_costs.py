@@ -6,12 +6,10 @@
 from __future__ import annotations
 
 import cProfile
-from collections import Counter
 
 import pytest
 
 from gary.core.client.listings import PLACES_KEPT_S
-from gary.core.io.project_requests import SurveyEngine
 from gary.core.tasks import Tasks
 from gary.model import identity
 from gary.protocol import operations as ops
@@ -81,18 +79,20 @@ def test_each_volume_of_many_applications_costs_as_much_as_each_of_few():
     assert (many - none) / 16 < 1.1 * (few - none) / 4
 
 
-def test_a_deploy_lists_the_engine_as_often_beside_many_similar_removed_applications_as_beside_one(monkeypatch):
-    cluster, requests, io = with_applications(1), Counter(), Tasks.io
+def test_a_deploy_costs_as_much_beside_many_similar_removed_applications_as_beside_one(monkeypatch):
+    cluster, requests, io = with_applications(1), [], Tasks.io
     host = cluster.hosts[0]
-    monkeypatch.setattr(Tasks, "io", lambda tasks, request: requests.update([type(request)]) or io(tasks, request))
+    monkeypatch.setattr(Tasks, "io", lambda tasks, request: requests.append(request) or io(tasks, request))
 
-    def surveys_after_removing(names):
+    def plan():
+        assert f"{NAMES[0]}_data" in str(cluster.deploy(host, small("new"), dry_run=True))
+
+    def cost_after_removing(names):
         for name in names:
             cluster.answer(host, "remove", {"app": name})
         cluster.run(10.0)
         requests.clear()
-        reply = cluster.deploy(host, small("new"), dry_run=True)
-        assert f"{NAMES[0]}_data" in str(reply)
-        return requests[SurveyEngine]
+        with labelling_volumes(cluster):
+            return hashes(plan), len(requests)
 
-    assert surveys_after_removing(NAMES[:1]) == surveys_after_removing(NAMES[1:])
+    assert cost_after_removing(NAMES[:1]) == cost_after_removing(NAMES[1:]) == (1, len(requests))

@@ -31,7 +31,7 @@ from gary.core.deployments.replication.replicated_groups import replicated_slots
 from gary.core.deployments.volumes.data_mounts import written_in_any_spec
 from gary.core.deployments.volumes.data_places import stored_data
 from gary.core.host.host_policy import Access
-from gary.core.io.project_requests import DataUsage, InspectData, InspectedData, SurveyEngine
+from gary.core.io.project_requests import DataUsage, InspectData, InspectedData
 from gary.core.io.snapshot_requests import OpenStore, anonymous_volumes_of
 from gary.core.replication.failover.records import LiveStage, SavedGroup, encode_record
 from gary.core.volumes.path_search import HashedPath, Search, salted_hash, trail
@@ -202,10 +202,12 @@ class _Search:
         if stores := [saved.store for saved in here.replicator.removed_groups(id).values() if saved.has_store]:
             return stores[0].application
         if self._names is None:
-            volumes = (await here.tasks.io(SurveyEngine())).volumes
-            names = {name for each in volumes for name, _ in splits_of(each.name)}
-            names -= {each.name for each in here.deployments.values() if each.id not in here.tombstones}
-            self._names = {here.enrolment.id_of(name): name for name in names}
+            volumes = [each for some in (await here.volumes.look()).found.values() for each in some]
+            unused = (each for each in volumes if each.application and not each.in_use)
+            self._names = {each.labels.deployment: each.application for each in unused if each.labels}
+            live = {each.name for each in here.deployments.values() if each.id not in here.tombstones}
+            others = {name for each in volumes for name, _ in splits_of(each.name)} - {*live, *self._names.values()}
+            self._names |= {here.enrolment.id_of(name): name for name in others}  # This hash is slow.
         return self._names.get(id, "")
 
 
