@@ -4,6 +4,9 @@
 
 Each of three hosts has its own ext4 disk of 25 GB, and the figures are from that disk, beneath the images. Daily
 figures are extrapolated. Needs root and the prerequisites of the engine tests.
+
+PostgreSQL is measured once its tables are fragmented. It writes most pages at checkpoints, which are five minutes
+apart, so give it an hour: ``--seconds 3600 --no-plain postgresql``.
 """
 
 from __future__ import annotations
@@ -17,6 +20,7 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 
 from rich.console import Console
@@ -37,6 +41,10 @@ REPLICATED = {"replicate": True, "partition": "failover"}
 WARM_UP_S = 20.0
 """Long enough for the first copies."""
 PAGE_BYTES, PAGES, PAGES_PER_ROUND, ROUNDS = 8192, 12_800, 60, (700, 5000)
+SCALE, AGEING_TRANSACTIONS = 57, 20_000
+"""0.9 GB of tables. The transactions overwrite nine in ten of their pages, as half an hour of the load would."""
+TEN_UPDATES = f"""UPDATE pgbench_accounts SET abalance = abalance
+    WHERE aid = ANY (ARRAY(SELECT ceil(random() * {SCALE * 100_000})::int FROM generate_series(1, 10)))"""
 SYNCS = 500
 WRITERS = {
     "a log of one line a second": "while sleep 1; do date >> /data/log; done",
@@ -97,8 +105,11 @@ def postgresql(hosts: Cluster, release: Release, settings: dict[str, object], fo
     database = Database(hosts, release)
     database.deploy(**settings)
     database.query("CREATE TABLE IF NOT EXISTS marks (number int)")
-    loading = database.command("pgbench", "-iq", "-I", "dtGvp", "-s20", timeout_ms=0)
-    subprocess.run(loading, capture_output=True, check=True, timeout=TIMEOUT_S)
+    pgbench = partial(database.command, "pgbench", timeout_ms=0)
+    run = partial(subprocess.run, capture_output=True, text=True, check=True, timeout=TIMEOUT_S)
+    run(pgbench("-iq", "-I", "dtGvp", f"-s{SCALE}"))
+    # At a higher rate, neighbouring pages would reach the disk together, and the files would be less fragmented.
+    run(pgbench("-n", "-f-", "-R100", f"-t{AGEING_TRANSACTIONS}"), input=TEN_UPDATES)
     database.query("CHECKPOINT")
     with database.under_load():
         if settings:
