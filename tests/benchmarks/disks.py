@@ -5,7 +5,7 @@
 Each of three hosts has its own ext4 disk of 25 GB, and the figures are from that disk, beneath the images. Daily
 figures are extrapolated. Needs root and the prerequisites of the engine tests.
 
-PostgreSQL is measured once its tables are fragmented. It writes most pages at checkpoints, which are five minutes
+PostgreSQL is measured once its tables are fragmented. Its writes vary with its checkpoints, which are five minutes
 apart, so give it an hour: ``--seconds 3600 --no-plain postgresql``.
 """
 
