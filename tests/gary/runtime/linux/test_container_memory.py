@@ -7,7 +7,7 @@ import subprocess
 from gary.core.io.io_requests import SetOomVictims
 from gary.daemon.containers.memory_watch import MemoryWatch
 from gary.runtime.linux.container_memory import VICTIM_SCORE, oom_score, used_by_container
-from gary.runtime.linux.early_oom_score import starting_as_victim
+from gary.runtime.linux.early_oom_score import POLL_S, starting_as_victim
 from tests.gary.runtime.linux.test_host_memory import V2_STAT, write
 
 
@@ -49,3 +49,14 @@ async def test_only_the_first_process_of_a_starting_victim_gets_the_score(tmp_pa
         while (proc / "7/oom_score_adj").read_text() != str(VICTIM_SCORE):  # noqa: ASYNC110 - a thread writes it
             await asyncio.sleep(0.005)
     assert (oom_score(5, proc), oom_score(6, proc)) == (0, 0)
+
+
+async def test_a_first_process_gets_the_score_although_it_enters_the_cgroup_late(tmp_path):
+    async with asyncio.timeout(10), starting_as_victim("c0ffee", tmp_path / "proc"):
+        files = {"oom_score_adj": "0", "status": "NSpid:\t7\t1\n", "cgroup": "0::/engine\n"}
+        proc, _ = write(tmp_path, {f"proc/7/{name}": text for name, text in files.items()})
+        await asyncio.sleep(10 * POLL_S)
+        assert oom_score(7, proc) == 0
+        (proc / "7/cgroup").write_text("0::/c0ffee\n")
+        while (proc / "7/oom_score_adj").read_text() != str(VICTIM_SCORE):  # noqa: ASYNC110 - a thread writes it
+            await asyncio.sleep(POLL_S)
