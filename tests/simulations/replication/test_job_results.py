@@ -11,7 +11,7 @@ from gary.cli.deploy.deploy_wait import DeployWatch, Progress
 from gary.cli.status.replica_table import problem_lines
 from gary.core.deployments.jobs.scheduled_runs import current_record
 from gary.runtime.memory import Behaviour
-from gary.spec import Condition, Dependency, Partition, RestartCondition, RestartPolicy, Service
+from gary.spec import Condition, Constraint, Dependency, Partition, RestartCondition, RestartPolicy, Service
 from tests.simulations.containers.test_one_offs import Run
 from tests.simulations.replicated import database, live_data, snapshots
 from tests.simulations.replication.test_last_writes import RARELY, settled, written_until_s
@@ -154,7 +154,9 @@ def test_an_uncopied_migration_fails_the_deploy_and_blocks_no_service(ending):
 
 
 def test_runs_succeed_with_a_reason_while_no_holder_can_take_a_copy():
-    it = without_its_holder(replace(MIGRATION, schedule="* * * * *"))
+    on_home = (Constraint("node.hostname", True, "n0"),)  # Of two hosts, only a job's last one runs it alone at once.
+    it = Migration(replace(MIGRATION, schedule="* * * * *", constraints=on_home), Partition.HOLD, count=2)
+    it.cluster.kill(it.others[0])
     run = Run(it.cluster, it.home, "migrate").start()
     it.cluster.run(JOB_S + 40.0)
     assert (run.status["stage"], it.results()) == ("exited", ["succeeded"])
