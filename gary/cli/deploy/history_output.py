@@ -18,7 +18,7 @@ _KEY_SHOWN = 8
 
 
 def history_page(answer: HistoryReply) -> RenderableType:
-    table = TextTable("GENERATION", "WHEN", "BY", "OUTCOME", "CHANGES", prose=("CHANGES",))
+    table = TextTable("GENERATION", "WHEN", "BY", "OUTCOME", "CHANGES", prose=("CHANGES",), spare=("BY", "CHANGES"))
     for row in answer["generations"]:
         mark = " current" if row["current"] else " kept" if row["can_roll_back"] else ""
         table.add(
