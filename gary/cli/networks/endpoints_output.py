@@ -19,12 +19,13 @@ def endpoints_table(answer: EndpointsReply, *, is_verbose: bool = False) -> Rend
     table = TextTable(
         "SERVICE", "SLOT", "NODE", "ENDPOINT", "CONTAINER PORT", spare=("CONTAINER PORT", "SERVICE", "NODE")
     )
-    for row in in_slot_order(answer["endpoints"]):
+    rows = [(row, "ingress") for row in answer.get("ingress", [])]
+    rows += [(row, row["slot"]) for row in in_slot_order(answer["endpoints"])]
+    for row, slot in rows:
         ports = f"{row['address']}:{row['port']}", f"{row['container_port']}/{row['protocol']}"
-        table.add(row["service"], row["slot"], row["node_name"], *ports)
+        table.add(row["service"], slot, row["node_name"], *ports)
     addresses = address_parts(answer["addresses"])
-    # An application with only ingress ports has no endpoint of a replica.
-    parts = [table, *addresses] if answer["endpoints"] else addresses[1:] or ["No healthy replica publishes a port."]
+    parts = [table, *addresses] if rows else addresses[1:] or ["No healthy replica publishes a port."]
     names = dns_table(answer) if is_verbose else "Add --verbose to list the DNS names in its private networks."
     return Group(*parts, *(["", names] if answer["names"] else []))
 

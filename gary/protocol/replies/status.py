@@ -428,14 +428,19 @@ class PromisesReply(TypedDict):
 # gary endpoints
 
 
-class EndpointRow(ServicePort):
-    """A published port of a replica that gets traffic."""
+class EntryRow(ServicePort):
+    """A port at which a node accepts a service's traffic."""
 
-    slot: str
     node: str
     node_name: str
     address: str
     container_port: int
+
+
+class EndpointRow(EntryRow):
+    """A published port of a replica that gets traffic."""
+
+    slot: str
 
 
 class NameRow(TypedDict):
@@ -457,9 +462,10 @@ class ReplicaRow(ReportedReplica):
 
 
 class EndpointsReply(TypedDict):
-    """``unreported``: the names of the nodes whose ``replicas`` are missing."""
+    """``unreported``: the names of the nodes whose ``replicas`` are missing. Gary 0.17 omits ``ingress``."""
 
     endpoints: list[EndpointRow]
+    ingress: NotRequired[list[EntryRow]]
     addresses: list[AddressRow]
     names: list[NameRow]
     name: str

@@ -17,7 +17,7 @@ from gary.model.identity import NodeId, service_of
 
 if TYPE_CHECKING:
     from gary.protocol.replies.reports import ReportReply
-    from gary.protocol.replies.status import EndpointRow
+    from gary.protocol.replies.status import EndpointRow, EntryRow
 
 
 _ANY_ADDRESS = ("", "0.0.0.0", "::")
@@ -41,6 +41,29 @@ def endpoint_rows(
         for holder in _traffic_targets(state, view)
         if (container := reported_container(holder.slot, holder.node, reports))
         for port in container["ports"]
+    ]
+
+
+def ingress_rows(
+    state: State, view: ClusterView, names: Naming, reports: Mapping[NodeId, ReportReply]
+) -> list[EntryRow]:
+    """Return the addresses at which ingress ports lead to a replica that gets traffic."""
+    served = {service_of(holder.slot) for holder in _traffic_targets(state, view)}
+    return [
+        {
+            "service": name,
+            "node": node,
+            "node_name": names(node),
+            "address": reports[node].get("address", ""),
+            "port": port.host,
+            "container_port": port.container,
+            "protocol": port.protocol,
+        }
+        for name, service in state.services.items()
+        for port in service.ingress
+        if name in served and port.host is not None
+        for node in sorted(reports, key=names)
+        if node in view.entries.get(name, state.holders)
     ]
 
 

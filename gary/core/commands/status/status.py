@@ -10,7 +10,7 @@ from gary.core.commands.command import Command
 from gary.core.commands.containers import previous_logs
 from gary.core.commands.deployment_lookup import locate_others
 from gary.core.commands.networks import network_json
-from gary.core.commands.networks.endpoints_json import endpoint_rows
+from gary.core.commands.networks.endpoints_json import endpoint_rows, ingress_rows
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.nodes.rebalance import violation_rows
 from gary.core.commands.problem_json import verdict
@@ -134,6 +134,7 @@ async def endpoints(here: CommandedNode, command: Command, deployment: Deploymen
     running = (node for node in live_members(state, view) if state.promises_of(node))
     return {
         "endpoints": endpoint_rows(state, view, names, reports),
+        "ingress": ingress_rows(state, view, names, reports),
         "addresses": address_rows(state, view, names),
         "names": network_json.names(state, view),
         "name": deployment.name,
