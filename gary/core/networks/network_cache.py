@@ -56,8 +56,21 @@ class NetworkPart:
         """The deployment's networks, with only its own containers as clients."""
         return private_networks(self.state, self.view, self._id, self.clients)
 
+    @cached_property
+    def served_ports(self) -> set[tuple[str, int | None]]:
+        """The ingress ports on this host, except those of stopped services."""
+        here = {(port.protocol, port.host_port) for network in self.networks for port in network.ingress}
+        running = (service for service in self.state.services.values() if service.replicas) if here else ()
+        return {(port.protocol, port.host) for service in running for port in service.ingress} & here
+
+    @cached_property
+    def seniority(self) -> int:
+        """The clock at which an application that serves a port got its first network. Updates do not change it."""
+        return min(claim.since for claim in self.state.ranges) if self.served_ports else 0
+
     def configures_same(self, other: NetworkPart) -> bool:
-        return (self.networks, self.clients, self.subnets) == (other.networks, other.clients, other.subnets)
+        is_same = (self.networks, self.clients, self.subnets) == (other.networks, other.clients, other.subnets)
+        return is_same and (self.served_ports, self.seniority) == (other.served_ports, other.seniority)
 
 
 @dataclass(frozen=True, slots=True)
@@ -181,11 +194,20 @@ class NetworkCache:
 
 
 def combined_networks(parts: Iterable[NetworkPart]) -> tuple[PrivateNetwork, ...]:
-    """Return the networks of all parts. A shared network gets the clients of the applications that use it."""
+    """Return the networks of all parts. A shared network gets the clients of the applications that use it.
+
+    The first network with a port keeps it, so older applications come first. A stopped service gives up its port.
+    """
+    parts = sorted(parts, key=lambda part: part.seniority)
+    used = {port for part in parts for port in part.served_ports}
     networks: list[PrivateNetwork] = []
     guests: dict[str, list[Client]] = {}
     for part in parts:
-        networks += part.networks
+        for each in part.networks:
+            others = used - part.served_ports if each.ingress else ()
+            kept = tuple(port for port in each.ingress if (port.protocol, port.host_port) not in others)
+            used.update((port.protocol, port.host_port) for port in kept)
+            networks.append(each if kept == each.ingress else replace(each, ingress=kept))
         if part.shares:
             own = {network.id for network in part.networks}
             for network, client in part.clients:

@@ -137,10 +137,12 @@ def test_a_deployment_is_whole_again_once_it_needs_nothing_on_a_host_whose_disk_
 @pytest.mark.long
 def test_a_port_that_is_used_twice_degrades_only_the_applications_that_publish_it() -> None:
     cluster = cluster_of(2, 1, has_private_networks=True)
-    for name, port in (("a", 80), ("b", 80), ("c", 81)):
+    cluster.cut(cluster.hosts[1])  # Otherwise the second deploy is refused.
+    for name, port, host in (("a", 80, 0), ("b", 80, 1), ("c", 81, 0)):
         web = f"{{image: web, ports: [{{target: 80, published: {port}, mode: ingress}}]}}"
-        cluster.deploy(cluster.hosts[0], load(None, {}, text=f"{{name: {name}, services: {{web: {web}}}}}"))
-    cluster.run(15.0)
+        cluster.deploy(cluster.hosts[host], load(None, {}, text=f"{{name: {name}, services: {{web: {web}}}}}"))
+    cluster.heal()
+    cluster.run(30.0)
     listing = cluster.answer(cluster.hosts[0], "ps")
     assert [row["state"] for row in listing["deployments"]] == ["degraded", "degraded", "whole"]
     assert "  n1: another program or application also uses port 80/tcp" in degraded_lines(listing)

@@ -1,11 +1,12 @@
 """Checks that a key has access now to the external secrets and shared networks that it adds to an application.
 
 What a spec proves is not enough. A rollback brings back an admin's proofs, and a revoked key still knows a network's.
-Nobody may add another application's domain.
+Nobody may add another application's domain or ingress port.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -19,6 +20,7 @@ from gary.core.commands.preconditions import not_held
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.addresses import APPLICATION_ID_LENGTH
+from gary.core.deployments.scheduling.placement import unmet_constraint
 from gary.core.volumes.data_users import SALT_SIZE_BYTES
 from gary.core.volumes.path_search import salted_hash
 from gary.model.errors import CommandError, ErrorCode
@@ -33,6 +35,7 @@ if TYPE_CHECKING:
 
 ASKED_MAX = 3
 ANSWER_WAIT_S = 3.0
+_ALL_NODES, _ANY_NODE = "all nodes", "any node"
 
 
 async def check_added(here: CommandedNode, command: Command, deployment: Deployment | None, spec: Spec) -> None:
@@ -43,12 +46,14 @@ async def check_added(here: CommandedNode, command: Command, deployment: Deploym
     state, key = State() if deployment is None else deployment.state, command.operator
     is_limited = bool(key) and not here.key_access.has_role(key, Role.DEPLOY)
     added, declared = added_domains(state.spec, spec), {d for each in spec.services for d in declared_domains(each)}
+    opens_none = state.drill or command.operation in (ops.RUN, ops.RESOLVE_RUN)
+    ports = {} if opens_none else _added_ports(here, state.spec, spec)
     if is_limited and command.is_confined and owner_of(here, command, state, spec.name):
         running = replace(spec, services=tuple(service for service in spec.services if service.replicas))
         if added or running.services:
-            await _check_domains(here, spec.name, {*added, *added_domains(None, running)}, is_preview=True)
-    elif declared.intersection(added) and not state.drill:
-        await _check_domains(here, spec.name, declared.intersection(added), is_preview=False)
+            await _check_free(here, spec.name, {*added, *added_domains(None, running)}, ports, is_preview=True)
+    elif ports or (declared.intersection(added) and not state.drill):
+        await _check_free(here, spec.name, declared.intersection(added), ports, is_preview=False)
     elif not is_limited:
         return
     for name in added_shared(state.spec, spec) if is_limited else ():
@@ -62,20 +67,47 @@ async def check_added(here: CommandedNode, command: Command, deployment: Deploym
         raise CommandError(ErrorCode.CONFLICT, message, "nothing was changed; try again")
 
 
-async def _check_domains(here: CommandedNode, name: str, domains: set[str], *, is_preview: bool) -> None:
+def _open_ports(here: CommandedNode, spec: Spec | None) -> Iterator[tuple[str, str]]:
+    """Yield each ingress port with its entry nodes. Without ``entries``, every node may become one."""
+    for service in (each for each in (spec.services if spec else ()) if each.ingress and each.replicas):
+        nodes = [_ALL_NODES]
+        if service.entries:
+            rooms = {m.node: here.cluster.room(m.node) for m in here.swim.members() if m.node not in here.cluster.left}
+            nodes = [node for node, room in rooms.items() if room and not unmet_constraint(service.entries, room)]
+        yield from ((f"{port.host}/{port.protocol}", node) for port in service.ingress for node in nodes)
+
+
+def _added_ports(here: CommandedNode, old: Spec | None, new: Spec) -> dict[str, str]:
+    """Map each use by another application that would clash, as ``answer_search`` names it, to the port of ``new``."""
+    kept = set(_open_ports(here, old))
+    return {
+        f"{port} on {other}": port
+        for port, node in _open_ports(here, new)
+        if kept.isdisjoint([(port, node), (port, _ALL_NODES)])
+        for other in ([_ANY_NODE] if node == _ALL_NODES else [node, _ALL_NODES])
+    }
+
+
+async def _check_free(
+    here: CommandedNode, name: str, domains: set[str], ports: dict[str, str], *, is_preview: bool
+) -> None:
     """Ask all live nodes, because the proxy's network does not know the domains of an application without containers.
 
     A preview needs every answer. A node with Gary 0.17 gives none, and would publish the preview's plain names.
     """
     salt = here.random_hex(SALT_SIZE_BYTES)
-    sought = {salted_hash(salt, domain): domain for domain in sorted(domains)}
+    sought = {salted_hash(salt, each): each for each in sorted({*domains, *ports})}
     own = salted_hash(salt, here.enrolment.id_of(name)[:APPLICATION_ID_LENGTH])
     arguments = {"salt": salt, "except": own, "digests": list(sought)}
     replies = await ask_each(here, sorted(here.cluster.alive), ops.SEARCH_DOMAINS, arguments, ANSWER_WAIT_S)
     for node, reply in sorted(replies.items()):
         if not isinstance(reply, CommandError) and isinstance(taken := reply.get("taken"), list):
-            for domain in (domain for digest, domain in sought.items() if digest in taken):
-                message = f"cannot use the domain {domain}: another application has it"
+            for found in (each for digest, each in sought.items() if digest in taken):
+                if found in ports:
+                    message = f"cannot publish port {ports[found]}: another application has it"
+                    hint = "publish another port, or first stop that application"
+                    raise CommandError(ErrorCode.NAME_TAKEN, message, hint)
+                message = f"cannot use the domain {found}: another application has it"
                 raise CommandError(ErrorCode.NAME_TAKEN, message, "first deploy that application without the domain")
         elif is_preview:
             message = f"cannot check which domains are in use: {here.cluster.display_name(node)} has not answered"
@@ -83,10 +115,12 @@ async def _check_domains(here: CommandedNode, name: str, domains: set[str], *, i
 
 
 async def answer_search(here: CommandedNode, command: Command) -> SearchDomainsReply:
-    """Reply with the hashes of other applications' domains. A network knows them also while their nodes are down."""
+    """Reply with the hashes of others' domains and ports. A network knows domains also while their nodes are down."""
     salt, used = command["salt"], set[tuple[str, str]]()
     for id, state in ((id, each.state) for id, each in here.deployments.items() if not each.state.drill):
         used |= {(id[:APPLICATION_ID_LENGTH], name) for name in (added_domains(None, state.spec) if state.spec else ())}
+        for port, node in _open_ports(here, state.spec):
+            used |= {(id[:APPLICATION_ID_LENGTH], f"{port} on {each}") for each in (node, _ANY_NODE)}
         for guest in (each for each in state.guests if not state.is_gone(each.node)):
             labels = guest.routing.labels + guest.routing.service_labels if guest.routing else ()
             used |= {(guest.application_id, name) for name in domains_in(labels)}

@@ -146,7 +146,7 @@ class Repositories:
         check_reachable(here, spec.backup, deployment, restores=True)
         if deployment is not None:
             check_name_available(deployment, spec, command)
-            await permitted(here, command, deployment, spec)  # The images of a refused backup must not be loaded.
+        await permitted(here, command, deployment, spec)  # The images of a refused backup must not be loaded.
         if command["dry_run"]:
             return await deploy_spec(here, command, spec, granted)
         with self._open(here, command, name, spec.backup, "restoring images and uploaded files") as access:

@@ -55,8 +55,8 @@ async def permitted(here: CommandedNode, command: Command, deployment: Deploymen
 
 
 async def _within_role(here: CommandedNode, command: Command, deployment: Deployment | None, spec: Spec) -> Spec:
-    has_domain = any(map(declared_domains, spec.services))
-    if not (command.operator or command.is_confined or command.operation is ops.RESTORE or has_domain):
+    may_clash = any(service.ingress or declared_domains(service) for service in spec.services)
+    if not (command.operator or command.is_confined or command.operation is ops.RESTORE or may_clash):
         return spec
     from gary.core.commands.access import confinement, shared_grants
 
