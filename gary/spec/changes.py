@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from dataclasses import dataclass, fields, replace
 from enum import StrEnum
 from typing import Any, Final
@@ -31,6 +31,7 @@ from gary.spec.model import (
     Ulimit,
 )
 from gary.spec.replication_faults import replica_count_faults
+from gary.spec.repositories import lender_of
 from gary.spec.restarts import is_restart
 from gary.spec.schedules import TimeZone
 from gary.spec.stops import as_started, is_stopped, is_unless_stopped, shown_labels, start_clock
@@ -69,9 +70,12 @@ def changes(old: Spec | None, new: Spec) -> tuple[Change, ...]:
     """
     before = {service.name: service for service in old.services} if old else {}
     after = {service.name: service for service in new.services}
-    detail = _differences(_entries(old), _entries(new))[1] if old else ""
+    isolating: Container[str] = ()
+    if old and lender_of(old.backup) and not lender_of(new.backup):
+        old, isolating = replace(old, backup=None), _ISOLATING
+    detail = _differences(_entries(old), _entries(new), isolating)[1] if old else ""
     application = (Change("", Action.UPDATE, detail),) if detail else ()
-    listed = (_change(name, before.get(name), after.get(name)) for name in sorted(before | after))
+    listed = (_change(name, before.get(name), after.get(name), isolating) for name in sorted(before | after))
     return (*application, *(_as_claim(each, after if each.action is Action.ADD else before) for each in listed))
 
 
@@ -111,7 +115,7 @@ def scaled(spec: Spec, replicas: Mapping[str, int]) -> Spec:
     return result
 
 
-def _change(name: str, old: Service | None, new: Service | None) -> Change:
+def _change(name: str, old: Service | None, new: Service | None, isolating: Container[str]) -> Change:
     if new is None:
         assert old is not None
         return Change(name, Action.REMOVE, _summary(old))
@@ -120,9 +124,9 @@ def _change(name: str, old: Service | None, new: Service | None) -> Change:
     if is_restart(old, new):
         return Change(name, Action.UPDATE if fingerprint(old) == fingerprint(new) else Action.REPLACE, "restart")
     if is_stopped(old) != is_stopped(new):
-        rest = _change(name, as_started(old), as_started(new)).detail
+        rest = _change(name, as_started(old), as_started(new), isolating).detail
         return Change(name, Action.SCALE, "; ".join(filter(None, ("stop" if is_stopped(new) else "start", rest))))
-    differing, detail = _differences(_entries(as_started(old)), _entries(as_started(new)))
+    differing, detail = _differences(_entries(as_started(old)), _entries(as_started(new)), isolating)
     if not differing and start_clock(new) > start_clock(old):
         return Change(name, Action.UPDATE, "start")
     return Change(name, _action(old, new, differing), detail)
@@ -148,10 +152,11 @@ def _entries(value: Spec | Service) -> dict[str, Any]:
     return read | dict(value.unread)
 
 
-def _differences(old: Mapping[str, Any], new: Mapping[str, Any]) -> tuple[list[str], str]:
+def _differences(old: Mapping[str, Any], new: Mapping[str, Any], isolating: Container[str]) -> tuple[list[str], str]:
     """Return the keys whose values differ between ``old`` and ``new``, and a description of the differences."""
     differing = [key for key in {**old, **new} if old.get(key) != new.get(key)]
-    return differing, "; ".join(_difference(key, old.get(key), new.get(key)) for key in differing)
+    parts = [_difference(key, old.get(key), new.get(key)) for key in differing if key not in isolating]
+    return differing, "; ".join(parts if len(parts) == len(differing) else ("no longer isolated", *parts))
 
 
 def _action(old: Service, new: Service, differing: list[str]) -> Action:
@@ -237,6 +242,8 @@ _CONDITIONS: Final = {
     RestartCondition.ON_FAILURE: "on-failure",
     RestartCondition.ANY: "always",
 }
+_ISOLATING: Final = ("is_job", "log_driver", "log_options", "networks", "partition", "settings")
+"""The fields that Gary sets in a duplicate, and that its first deploy takes from the file again."""
 _UPLOAD_CHANGED: Final = "file upload method changed"
 _ACCESS_CHANGED: Final = "access to a secret changed, but not its value"
 _UNQUOTED: Final = frozenset(

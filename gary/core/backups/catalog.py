@@ -86,7 +86,7 @@ class Manifest:
     """The contents of a backup. ``content``: the snapshot of its images and uploaded files, if it has any.
 
     ``hosts``: the names of the hosts that had the parts. ``left_out``: what the backup lacks, with the reasons.
-    ``hostnames``: the hostnames that slots keep with their data.
+    ``hostnames``: the hostnames that slots keep with their data. ``completed_jobs``: those that had run on it.
     """
 
     spec: Spec = field(repr=False)
@@ -95,6 +95,7 @@ class Manifest:
     hosts: tuple[str, ...] = ()
     left_out: tuple[str, ...] = ()
     hostnames: tuple[tuple[Slot, str], ...] = ()
+    completed_jobs: tuple[str, ...] = ()
 
     @property
     def snapshots(self) -> list[str]:
@@ -117,6 +118,7 @@ def encode_manifest(name: BackupName, manifest: Manifest) -> bytes:
         "hosts": manifest.hosts,
         "left_out": manifest.left_out,
         "hostnames": dict(manifest.hostnames),
+        "completed_jobs": manifest.completed_jobs,
         "spec": specs.to_json(manifest.spec),
     }
     return json.dumps(plain, indent=1).encode()
@@ -138,7 +140,8 @@ def decode_manifest(data: bytes) -> Manifest:
                 raise ValueError(f"its manifest is invalid: {error}") from error
             named = plain["hostnames"].items() if isinstance(plain.get("hostnames"), dict) else ()
             hostnames = tuple((slot, name) for slot, name in named if is_hostname(name))
-            return Manifest(*read, content, tuple(map(str, hosts)), tuple(map(str, left_out)), hostnames)
+            jobs = tuple(map(str, plain["completed_jobs"])) if isinstance(plain.get("completed_jobs"), list) else ()
+            return Manifest(*read, content, tuple(map(str, hosts)), tuple(map(str, left_out)), hostnames, jobs)
     raise ValueError("its manifest is incomplete")
 
 

@@ -18,6 +18,7 @@ from gary.core.backups.planning import coordinators, obstacle, slots_by_node
 from gary.core.deployments.backups.backup_history import last_record, repository_hash
 from gary.core.deployments.backups.backup_records import REASON_LENGTH_MAX, BackupRecord, RepositoryCheck
 from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.jobs.restored_jobs import completed_jobs
 from gary.core.images.artifacts import artifacts_of, contents_in, key_of
 from gary.core.images.io_requests import Fetch
 from gary.core.images.node_interface import ContentNode
@@ -175,7 +176,8 @@ class BackupRun:
         hosts = tuple(sorted(names(node) for node in parts if parts[node]))
         saved = tuple(part for node in sorted(parts) for part in parts[node])
         hostnames = tuple((slot, record.name) for slot, record in sorted(state.hostnames.items()))
-        snapshots = await self._finish(access, Manifest(spec, saved, content, hosts, left_out(state), hostnames))
+        manifest = Manifest(spec, saved, content, hosts, left_out(state), hostnames, completed_jobs(state))
+        snapshots = await self._finish(access, manifest)
         if await self._verify(access, snapshots):
             await self._apply_retention(access, snapshots)
 

@@ -197,8 +197,9 @@ class SlotBackup:
 
     async def _save_stopped(self, access: Access, backup: Backup, planned: Sequence[PlannedPart]) -> None:
         here, local_slots, job = self._node, self._deployment.local_slots, self.job
-        self._stopped = slots = sorted({slot for item in planned for slot in item.stopped})
-        named, began = ", ".join(slots), here.clock.now
+        slots = sorted({slot for item in planned for slot in item.stopped})
+        self._stopped = [slot for slot in slots if not local_slots.have_stopped([slot])]
+        named, began = ", ".join(self._stopped or slots), here.clock.now
         late = f"gave up after {named} had been stopped for {backup.max_downtime_s:g} s (max_downtime)"
         deadline = here.clock.after(backup.max_downtime_s, lambda now: job.abort(late))
         local_slots.stopped_for_now = dict.fromkeys(slots, STOPPED_FOR_BACKUP)
@@ -208,7 +209,7 @@ class SlotBackup:
             while not local_slots.have_stopped(slots):
                 await job.tasks.sleep(STOP_POLL_S)
             self._check_engines()
-            job.step = f"reading the files again while {named} {'are' if slots[1:] else 'is'} stopped"
+            job.step = f"reading the files again while {named} {'are' if ',' in named else 'is'} stopped"
             await self._save(access, planned)
         finally:
             self._stopped_s, self._resumed_at = here.clock.now - began, here.clock.now

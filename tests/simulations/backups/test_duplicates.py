@@ -21,8 +21,8 @@ MAILER = Service("mailer", image="web", schedule="* * * * *", restart=RestartPol
 
 
 class Scene(Site):
-    def __init__(self, *services):
-        super().__init__(shop(*services, schedule="0 3 * * *"), hosts=2, has_private_networks=True)
+    def __init__(self, *services, cluster=None):
+        super().__init__(shop(*services, schedule="0 3 * * *"), hosts=2, cluster=cluster, has_private_networks=True)
         self.saved = self.data("db/1")
         self.backup()
         self.original, self.snapshots = self.state, dict(self.repository.snapshots)

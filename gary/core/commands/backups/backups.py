@@ -42,6 +42,7 @@ from gary.core.commands.volumes.mounts.project_search import search_project
 from gary.core.deployments.backups.backup_history import backup_of, last_record
 from gary.core.deployments.backups.restores import restore_of
 from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.jobs.restored_jobs import with_done_jobs
 from gary.core.io.backup_requests import Access, ListSnapshots, RestoreContent
 from gary.core.tasks import Cancelled, TaskFailed
 from gary.model.errors import CommandError, ErrorCode
@@ -272,8 +273,9 @@ def _restoring_spec(
     is_usual = is_own and settings.repository == used.repository
     acts_outside = any(service.schedule or service.floating_addresses for service in manifest.spec.services)
     is_paused = settings.is_paused if is_usual else bool(settings.schedule) or acts_outside
+    spec = with_done_jobs(manifest.spec, manifest.completed_jobs, manifest.parts)
     return replace(
-        with_hostnames(manifest.spec, dict(manifest.hostnames)),
+        with_hostnames(spec, dict(manifest.hostnames)),
         backup=replace(settings, repository=used.repository, is_paused=is_paused),
         restore=Restore(here.random_hex(catalog.ID_SIZE_BYTES), chosen.name.id, manifest.parts),
         new_directories=(),

@@ -29,6 +29,7 @@ from gary.core.deployments.generations.history import add_generation
 from gary.core.deployments.generations.history_records import Cause
 from gary.core.deployments.generations.releases import automatic_rollbacks
 from gary.core.deployments.jobs.done_jobs import still_done
+from gary.core.deployments.jobs.restored_jobs import split_done_jobs
 from gary.core.deployments.scheduling.assignment import resilience
 from gary.core.deployments.volumes.chosen_locations import record_locations
 from gary.core.deployments.volumes.home_records import assign_found
@@ -39,6 +40,7 @@ from gary.model.identity import DeploymentId, Generation, Slot, next_clock
 from gary.protocol import operations as ops
 from gary.spec import Spec, encode
 from gary.spec.hooks import due_hooks
+from gary.spec.repositories import lender_of
 from gary.spec.restarts import MARK_SIZE_BYTES, restarted
 from gary.text.shell_commands import shell_command
 
@@ -92,7 +94,8 @@ def first_document(
         draft.remove(instance, is_second_hand=True)
     earlier = max((seeding.earlier_clock, *(home.since for home in here.retained_data.of(id))))
     generation = Generation(here.random_hex(INSTANCE_SIZE_BYTES), next_clock(here.clock.wall_s(), earlier), here.node)
-    add_generation(draft, State(), here.cluster.view(State()), generation, spec, _cause(here, command))
+    spec, done_jobs = split_done_jobs(spec)
+    add_generation(draft, State(), here.cluster.view(State()), generation, spec, _cause(here, command), (), done_jobs)
     assign_found(draft, spec.name, seeding.homes, seeding.read_volumes)
     record_locations(draft, seeding.locations, generation.clock)
     hostnames = {**(take_over.hostnames if take_over else {}), **hostnames}
@@ -149,9 +152,13 @@ async def update(
     assert state.spec is not None
     assert state.effective is not None
     # Deploying an unchanged spec retries the replicas that are failing or have failed permanently.
-    spec = without_used_directories(state, spec)
+    spec, done_jobs = split_done_jobs(without_used_directories(state, spec))
     named = command.arguments.get("services") or state.services
-    done_jobs = tuple(rollback["done_jobs"]) if rollback else still_done(state, action, spec, named)
+    done_jobs += tuple(rollback["done_jobs"]) if rollback else still_done(state, action, spec, named)
+    if action == ops.DEPLOY.name and lender_of(state.spec.backup):
+        from gary.core.commands.deploy.to_duplicate import unchanged_jobs
+
+        done_jobs += unchanged_jobs(state, spec)
     if hooks := due_hooks(state.spec, spec).difference(done_jobs):
         with refusing_bad_specs():
             spec = restarted(spec, hooks, here.random_hex(MARK_SIZE_BYTES))

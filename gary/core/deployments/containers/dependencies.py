@@ -12,6 +12,7 @@ from collections.abc import Callable
 from gary.core.deployments.containers.reconciler import Containers
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.jobs.done_jobs import current_done_jobs
 from gary.core.deployments.scheduling.assignment import assignment_of, current_slots, is_believed_healthy
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.view_cache import cached_per_view
@@ -67,8 +68,10 @@ def blocks_hook(state: State, view: ClusterView, service: Service) -> bool:
 
 @cached_per_view
 def _all_unmet(state: State, view: ClusterView, name: str) -> dict[str, str]:
-    found = {}
+    found: dict[str, str] = {}
     for dependency in state.services[name].depends_on:
+        if dependency.required and dependency.service in current_done_jobs(state):
+            found |= _all_unmet(state, view, dependency.service)  # Its run would have waited for these.
         for other in current_slots(state, view):
             if service_of(other) == dependency.service and (reason := _unmet(state, view, dependency, other)):
                 found[dependency.service] = reason

@@ -50,7 +50,7 @@ def add_generation(
 ) -> None:
     """Add ``generation`` and its records to ``draft``. Raises ``SpecError`` if the spec is too large.
 
-    ``named``: the services that the command is for. ``done_jobs``: those that a rollback does not run again.
+    ``named``: the services that the command is for. ``done_jobs``: those that count as completed without a run.
     """
     raise_format(state, draft)
     draft.deploy(generation, spec)

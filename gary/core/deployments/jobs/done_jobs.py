@@ -3,6 +3,8 @@
 The data stays as the later release has left it, and an old migration may refuse that data or damage it. So the
 rollback's history record names the jobs that had completed in its target, and their nodes record them as completed
 without running them. Later generations repeat those names, until a deploy or a restart of the job.
+
+A restore and a drill use the same record; see ``restored_jobs``.
 """
 
 from __future__ import annotations
@@ -30,7 +32,7 @@ def still_done(state: State, action: str, spec: Spec, named: Container[str]) -> 
     """Return the done jobs of the current generation that stay so when ``action`` derives ``spec`` from it."""
     if action in (*WHOLE_SPECS, "rollback"):
         return ()
-    pairs = ((state.services.get(name), spec.service(name)) for name in _done_jobs(state))
+    pairs = ((state.services.get(name), spec.service(name)) for name in current_done_jobs(state))
     return tuple(
         new.name
         for old, new in pairs
@@ -42,9 +44,9 @@ def still_done(state: State, action: str, spec: Spec, named: Container[str]) -> 
 
 def is_done(state: State, slot: Slot) -> bool:
     """Whether the slot's job counts as completed in the current generation, without a run."""
-    return service_of(slot) in _done_jobs(state)
+    return service_of(slot) in current_done_jobs(state)
 
 
-def _done_jobs(state: State) -> tuple[str, ...]:
+def current_done_jobs(state: State) -> tuple[str, ...]:
     record = state.history.get(state.effective) if state.effective else None
     return () if record is None else record.done_jobs

@@ -5,11 +5,15 @@ A later generation would repeat in the drill what the snapshot is meant to undo,
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from dataclasses import replace
 
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations import history, releases
+from gary.core.deployments.generations.generation_clocks import dated
+from gary.core.deployments.jobs.restored_jobs import completed_jobs
+from gary.core.deployments.updates.manual_rollback import done_jobs
 from gary.core.replication.failover.records import Snapshot
 from gary.model.identity import Generation, is_one_off_name, service_of
 
@@ -35,6 +39,16 @@ def state_at(state: State, snapshot: Snapshot, job_starts: Sequence[tuple[str, f
             break
         starts = [at_s for at_s in starts if at_s < deployed_s]
     return replace(state, specs={g: spec for g, spec in state.specs.items() if g.order <= chosen.order}), is_exact
+
+
+def jobs_before(
+    state: State, generation: Generation, snapshot: Snapshot, job_starts: Sequence[tuple[str, float]]
+) -> set[str]:
+    """Return the jobs that have completed in ``generation``, except those that it started after ``snapshot``."""
+    later = (dated(state, each) for each in releases.generations(state) if each.order > generation.order)
+    ended_s = min(((each.clock >> 16) / 1000 for each in later), default=math.inf)
+    completed = completed_jobs(state) if generation == state.effective else done_jobs(state, generation)
+    return set(completed) - {job for job, at_s in job_starts if snapshot.taken_s < at_s < ended_s}
 
 
 def _has_older_version(state: State, snapshot: Snapshot, generation: Generation, older: Sequence[Generation]) -> bool:

@@ -6,7 +6,7 @@ in memory, so the instance stores nothing that leads to the original's repositor
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from typing import TYPE_CHECKING
@@ -19,7 +19,7 @@ from gary.core.backups.node_interface import POLL_S
 from gary.core.backups.planning import plan_parts
 from gary.core.commands.backup_choice import backup_settings, describe_backup, read_backup
 from gary.core.commands.command import failing_as
-from gary.core.commands.drills.data.past_generations import state_at
+from gary.core.commands.drills.data.past_generations import jobs_before, state_at
 from gary.core.commands.drills.data.renaming import renamed_mount, renamed_parts
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.replication.survey import STATUS_HINT, hosts_of, survey_held
@@ -27,6 +27,7 @@ from gary.core.deployments.backups import restores
 from gary.core.deployments.backups.backup_history import backup_of
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.jobs.restored_jobs import completed_jobs, with_done_jobs
 from gary.core.deployments.replication.replicated_groups import group_with
 from gary.core.deployments.scheduling.assignment import current_assignments
 from gary.core.deployments.volumes.data_mounts import data_mounts, omitted_mounts
@@ -98,6 +99,7 @@ class DrillSource:
         self._original = original
         self._backup: Backup | None = None
         self._content = ""
+        self._completed_jobs: Collection[str] = completed_jobs(state)
         self._snapshots: dict[Slot, HeldSnapshot] = {}
         self._held: dict[Group, Position] = {}
         self._holds = ExitStack()
@@ -126,7 +128,8 @@ class DrillSource:
         self._backup, self.job.step = backup_settings(original), "reading the backup"
         with failing_as(ErrorCode.UNAVAILABLE, f"{here.settings.name} cannot read the backups of {original.name}: "):
             chosen, manifest = await read_backup(here, self.job.access(original, self._backup), id, original)
-        self.spec, self.hostnames = replace(manifest.spec, new_directories=()), dict(manifest.hostnames)
+        spec = with_done_jobs(manifest.spec, manifest.completed_jobs, manifest.parts)
+        self.spec, self.hostnames = replace(spec, new_directories=()), dict(manifest.hostnames)
         self.parts, self._content = list(manifest.parts), manifest.content
         self.id, self.age_s = chosen.name.id, describe_backup(here, chosen)["age_s"]
         self.notes = [f"the backup lacks {line}" for line in manifest.left_out]
@@ -162,6 +165,7 @@ class DrillSource:
                     for each in plan_parts(state, slots, slots, data, snapshot)
                     if each.part.slots
                 ]
+        self.spec = with_done_jobs(self.spec, self._completed_jobs, self.parts)
         self._name_uncopied()
 
     async def _choose_snapshot(self, id: str) -> State:
@@ -175,7 +179,9 @@ class DrillSource:
         state, is_exact = state_at(original.state, snapshot, survey.job_starts)
         assert state.effective is not None
         self.spec, self.generation = _startable(state), original.state.number(state.effective)
+        self._completed_jobs = jobs_before(original.state, state.effective, snapshot, survey.job_starts)
         if not is_exact:
+            self._completed_jobs = ()
             self.notes.append(f"the generation of that time is no longer kept, so the drill runs {self.generation}")
         return state
 
