@@ -65,8 +65,12 @@ class NetworkPart:
 
     @cached_property
     def seniority(self) -> int:
-        """The clock at which an application that serves a port got its first network. Updates do not change it."""
-        return min(claim.since for claim in self.state.ranges) if self.served_ports else 0
+        """The clock at which an application that serves a port got its first network. Updates do not change it.
+
+        A network with a ``subnet`` claims no range. If there is no other, the oldest kept generation counts.
+        """
+        clocks = [claim.since for claim in self.state.ranges] or [each.clock for each in self.state.specs]
+        return min(clocks) if self.served_ports else 0
 
     def configures_same(self, other: NetworkPart) -> bool:
         is_same = (self.networks, self.clients, self.subnets) == (other.networks, other.clients, other.subnets)

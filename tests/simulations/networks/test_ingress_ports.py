@@ -10,7 +10,7 @@ from gary.cli.networks.endpoints_output import endpoints_table
 from gary.core.io.effects import Reply
 from gary.model.errors import ErrorCode
 from gary.network.checks import checked
-from gary.spec import Constraint, Port, Spec, to_json
+from gary.spec import Constraint, Network, Port, Spec, to_json
 from simulations.cluster import Cluster
 from simulations.host import Host
 from tests.simulations.backups.test_backups import DB, Site, shop
@@ -129,3 +129,9 @@ def test_endpoints_lists_an_ingress_port_on_its_entry_hosts_while_a_replica_serv
     cluster.answer(home, "stop", {"app": "shop"})
     cluster.run(5.0)
     assert cluster.answer(entries[0], "endpoints", {"app": "shop"})["ingress"] == []
+
+
+def test_an_application_with_its_own_subnet_gets_its_port(cluster: Cluster) -> None:
+    settled(cluster, replace(site("shop", "n0"), networks=(Network("default", subnet="172.29.0.0/24"),)))
+    cluster.run(5.0)
+    assert owner(cluster.hosts[0]) == "shop"
