@@ -38,7 +38,7 @@ from gary.runtime.errors import (
     StartRefused,
     StopFailed,
 )
-from gary.runtime.linux.early_oom_score import starting_as_victim
+from gary.runtime.linux.early_oom_score import EarlyOomScores
 from gary.runtime.redaction import Confidential
 from gary.runtime.shared_lookups import SharedLookups
 from gary.spec import Pin, PullPolicy, Service
@@ -74,7 +74,7 @@ class Lifecycle:
         self._bridges = bridges
         self._images = images
         self._pulls = pulls
-        self._proc = proc
+        self._oom_scores = EarlyOomScores(proc)
         self._pinned_images: SharedLookups[FoundImage | None] = SharedLookups()
 
     async def create(self, request: StartRequest) -> Container:
@@ -198,7 +198,7 @@ class Lifecycle:
                     await self._bridges.rejoin(container_id, request)
                 elif not self._connection.is_podman:
                     await self._bridges.connect(container_id, request.attachments[1:])
-                async with starting_as_victim(container_id, self._proc) if request.is_oom_victim else nullcontext():
+                with self._oom_scores.starting(container_id) if request.is_oom_victim else nullcontext():
                     await docker.containers.container(container_id).start()
         except Refused as error:
             refusal = PortTaken if container_config.is_port_in_use_error(error.detail) else StartRefused

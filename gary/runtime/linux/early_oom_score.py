@@ -6,13 +6,13 @@ it returns with each restart, and only ``CAP_SYS_RESOURCE`` can lower a score th
 
 from __future__ import annotations
 
-import asyncio
 import os
 import re
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+import time
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from threading import Event, Thread
+from threading import Lock, Thread
 
 from gary.runtime.linux.container_memory import VICTIM_SCORE, oom_score, replace_oom_score
 from gary.runtime.linux.host import is_in_container
@@ -21,25 +21,53 @@ POLL_S = 0.005
 _INNERMOST_PID = re.compile(rb"^NSpid:.*\s(\d+)\n", re.MULTILINE)
 
 
-@asynccontextmanager
-async def starting_as_victim(container_id: str, proc: Path) -> AsyncIterator[None]:
-    """Give ``VICTIM_SCORE`` to the container's first process, if that appears during the block."""
-    ignored, ended = await asyncio.to_thread(_names, proc), Event()
+class EarlyOomScores:
+    """One thread watches the new processes for all containers that are starting, and ends when none is awaited."""
 
-    def watch() -> None:
-        while not ended.wait(POLL_S):
-            for pid in map(int, filter(str.isdigit, _names(proc) - ignored)):
-                # The engine's helpers are in the cgroup too, and set their own score before they create process 1.
-                if (inner := _innermost_pid(pid, proc)) not in (None, 1):
-                    ignored.add(str(pid))
-                elif inner and is_in_container(pid, container_id, proc) and _raise(pid, proc):
+    def __init__(self, proc: Path) -> None:
+        self._proc = proc
+        self._lock = Lock()
+        self._awaited: set[str] = set()
+        self._is_watching = False
+
+    @contextmanager
+    def starting(self, container_id: str) -> Iterator[None]:
+        """Give ``VICTIM_SCORE`` to the container's first process, if that appears during the block."""
+        with self._lock:
+            if not self._is_watching:
+                Thread(target=self._watch, args=(_names(self._proc),), name="OOM score", daemon=True).start()
+                self._is_watching = True
+            self._awaited.add(container_id)
+        try:
+            yield
+        finally:
+            self._forget(container_id)
+
+    def _forget(self, container_id: str) -> None:
+        with self._lock:
+            self._awaited.discard(container_id)
+
+    def _watch(self, ignored: set[str]) -> None:
+        while True:
+            time.sleep(POLL_S)
+            with self._lock:
+                if not (awaited := sorted(self._awaited)):
+                    self._is_watching = False
                     return
+            names = _names(self._proc)
+            ignored &= names  # The kernel reuses IDs.
+            ignored |= {name for name in names - ignored if not name.isdigit() or self._settle(int(name), awaited)}
 
-    Thread(target=watch, name="OOM score", daemon=True).start()
-    try:
-        yield
-    finally:
-        ended.set()
+    def _settle(self, pid: int, awaited: Iterable[str]) -> bool:
+        """Raise the score of ``pid`` if it is an awaited first process. Return whether it needs no further look."""
+        # The engine's helpers are in the cgroup too, and set their own score before they create process 1.
+        if (inner := _innermost_pid(pid, self._proc)) != 1:
+            return inner is not None
+        container_id = next((each for each in awaited if is_in_container(pid, each, self._proc)), None)
+        if container_id is None or not _raise(pid, self._proc):
+            return False
+        self._forget(container_id)
+        return True
 
 
 def _names(proc: Path) -> set[str]:

@@ -3,11 +3,14 @@
 import asyncio
 import os
 import subprocess
+import threading
+import time
+from contextlib import ExitStack
 
 from gary.core.io.io_requests import SetOomVictims
 from gary.daemon.containers.memory_watch import MemoryWatch
 from gary.runtime.linux.container_memory import VICTIM_SCORE, oom_score, used_by_container
-from gary.runtime.linux.early_oom_score import POLL_S, starting_as_victim
+from gary.runtime.linux.early_oom_score import POLL_S, EarlyOomScores
 from tests.gary.runtime.linux.test_host_memory import V2_STAT, write
 
 
@@ -41,22 +44,46 @@ def test_all_processes_of_a_victim_get_their_score_back():
             assert set(map(oom_score, pids)) == {score}
 
 
-async def test_only_the_first_process_of_a_starting_victim_gets_the_score(tmp_path):
-    async with asyncio.timeout(10), starting_as_victim("c0ffee", tmp_path / "proc"):
-        for pid, cgroup, inner in ((5, "conmon-c0ffee", ""), (6, "other", "\t1"), (7, "c0ffee", "\t1")):
-            files = {"oom_score_adj": "0", "status": f"NSpid:\t{pid}{inner}\n", "cgroup": f"0::/{cgroup}\n"}
-            proc, _ = write(tmp_path, {f"proc/{pid}/{name}": text for name, text in files.items()})
-        while (proc / "7/oom_score_adj").read_text() != str(VICTIM_SCORE):  # noqa: ASYNC110 - a thread writes it
-            await asyncio.sleep(0.005)
-    assert (oom_score(5, proc), oom_score(6, proc)) == (0, 0)
+def start_process(tmp_path, pid, cgroup, inner="\t1"):
+    files = {"oom_score_adj": "0", "cgroup": f"0::/{cgroup}\n", "status": f"NSpid:\t{pid}{inner}\n"}
+    write(tmp_path, {f"proc/{pid}/{name}": text for name, text in files.items()})
 
 
-async def test_a_first_process_gets_the_score_although_it_enters_the_cgroup_late(tmp_path):
-    async with asyncio.timeout(10), starting_as_victim("c0ffee", tmp_path / "proc"):
-        files = {"oom_score_adj": "0", "status": "NSpid:\t7\t1\n", "cgroup": "0::/engine\n"}
-        proc, _ = write(tmp_path, {f"proc/7/{name}": text for name, text in files.items()})
-        await asyncio.sleep(10 * POLL_S)
-        assert oom_score(7, proc) == 0
-        (proc / "7/cgroup").write_text("0::/c0ffee\n")
-        while (proc / "7/oom_score_adj").read_text() != str(VICTIM_SCORE):  # noqa: ASYNC110 - a thread writes it
-            await asyncio.sleep(POLL_S)
+def wait_for_score(tmp_path, pid):
+    deadline = time.monotonic() + 10
+    while (tmp_path / f"proc/{pid}/oom_score_adj").read_text() != str(VICTIM_SCORE):
+        assert time.monotonic() < deadline
+        time.sleep(POLL_S)
+
+
+def test_only_the_first_process_of_a_starting_victim_gets_the_score(tmp_path):
+    with EarlyOomScores(tmp_path / "proc").starting("c0ffee"):
+        start_process(tmp_path, 5, "conmon-c0ffee", inner="")
+        start_process(tmp_path, 6, "other")
+        start_process(tmp_path, 7, "c0ffee")
+        wait_for_score(tmp_path, 7)
+    assert (oom_score(5, tmp_path / "proc"), oom_score(6, tmp_path / "proc")) == (0, 0)
+
+
+def test_a_first_process_gets_the_score_although_it_enters_the_cgroup_late(tmp_path):
+    with EarlyOomScores(tmp_path / "proc").starting("c0ffee"):
+        start_process(tmp_path, 7, "engine")
+        time.sleep(10 * POLL_S)
+        assert oom_score(7, tmp_path / "proc") == 0
+        (tmp_path / "proc/7/cgroup").write_text("0::/c0ffee\n")
+        wait_for_score(tmp_path, 7)
+
+
+def test_victims_that_start_together_share_one_thread(tmp_path):
+    scores = EarlyOomScores(tmp_path / "proc")
+    for pids in ((1, 2, 3), (4, 5, 6)):
+        before = set(threading.enumerate())
+        with ExitStack() as starts:
+            for pid in pids:
+                starts.enter_context(scores.starting(f"c0ffee{pid}"))
+            (watcher,) = (each for each in set(threading.enumerate()) - before if each.name == "OOM score")
+            for pid in pids:
+                start_process(tmp_path, pid, f"c0ffee{pid}")
+                wait_for_score(tmp_path, pid)
+        watcher.join(10)
+        assert not watcher.is_alive()
