@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from tests.engines.agents import GaryCommandError
 from tests.engines.applications import SLEEP
 from tests.engines.engines import image_archive, tar_of
 from tests.engines.hosts import Cluster, Host, in_parallel
@@ -45,7 +46,10 @@ def test_an_application_from_another_node_reads_nothing_of_others_on_a_host_that
         hosts.deploy(host, victim(host, str(secret)))
 
     in_parallel(plant, (default, strict))
-    in_parallel(lambda host: hosts.deploy(outsider, reader(host), "--detach"), (default, strict))
+    with pytest.raises(GaryCommandError, match=f"cannot run on {strict.name}: the node declines foreign-resources"):
+        hosts.deploy(outsider, reader(strict), "--detach")
+    hosts.deploy(outsider, reader(default), "--detach")
+    hosts.deploy(outsider, reader(strict), "--detach", "--new-data")
 
     hosts.eventually(lambda: len(default.running()) == len(ATTEMPTS) + 2, SETTLED_WITHIN_S, "all run by default")
     for name, (command, _) in ATTEMPTS.items():

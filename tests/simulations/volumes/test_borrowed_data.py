@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from gary.core.host.host_policy import Policy
 from gary.model.errors import CommandError
 from gary.runtime.memory import Behaviour
 from gary.spec import Constraint, Mount, MountType, Partition, RestartCondition, RestartPolicy, Service, Spec, to_json
@@ -256,6 +257,17 @@ def test_a_move_is_refused_if_the_constraints_of_a_user_rule_out_the_target():
     world.deploy(mail(EXTERNAL, constraints=on(world.home)))
     target = world.other().name
     assert f"its constraints rule out {target}" in world.refusal("move", app="front", slot="proxy/1", to=target)
+
+
+@long
+def test_a_refusal_names_the_policy_that_keeps_a_user_from_the_data():
+    world = World(front())
+    home = world.home
+    home.policy = Policy(("foreign-resources",))
+    world.cluster.restart(home)
+    world.cluster.run(10.0)
+    with pytest.raises(CommandError, match=f"smtp cannot run on {home.name}: the node declines foreign-resources"):
+        list(asked(world.cluster, world.other(), "deploy", {"spec": to_json(mail(EXTERNAL))}))
 
 
 @long

@@ -9,7 +9,7 @@ from typing import NoReturn
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.volumes.mounts.carry_over import former_sources, with_sources
-from gary.core.commands.volumes.mounts.existing_data import can_run, planned_nodes, replicas_by_services
+from gary.core.commands.volumes.mounts.existing_data import can_run, planned_nodes, replicas_by_services, why_apart
 from gary.core.commands.volumes.mounts.initial_contents import Hosts, MountPlan
 from gary.core.commands.volumes.other_users import find_users
 from gary.core.deployments.documents.state import State
@@ -159,10 +159,8 @@ class OtherUsers:
                 self._check_may_be_apart(coming, data, "uses", readers[0])
 
     def _check_may_be_apart(self, coming: State, data: NamedData, verb: str, node: NodeId) -> None:
-        cause = (
-            f"another application {verb} {data.name} on {self.hosts.name(node)}, but the constraints or other data of "
-            f"{data.services[0].name} keep it away"
-        )
+        reason = why_apart(data.services, [node], self.hosts)
+        cause = f"another application {verb} {data.name} on {self.hosts.name(node)}, but {reason}"
         self.hosts.check_may_start_without(coming.name, cause, "let it run there, or bring both to one host first")
 
     def _check_unshared(self, coming: State, data: NamedData, uses: Sequence[DataUse]) -> None:

@@ -14,7 +14,7 @@ from gary.core.commands.volumes.mounts.path_search import PathSearchResult
 from gary.core.commands.volumes.mounts.project_search import ProjectSearch
 from gary.core.deployments.containers.take_over import anonymous_volumes
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.scheduling.placement import is_suitable
+from gary.core.deployments.scheduling.placement import is_suitable, objection, requirement
 from gary.core.deployments.volumes.data_places import assigned_node, stored_data, volume_nodes
 from gary.core.deployments.volumes.home_nodes import group_of, home_of, slots_on_same_host
 from gary.model.errors import CommandError, ErrorCode
@@ -139,9 +139,7 @@ def planned_nodes(state: State, groups: Sequence[Sequence[Slot]], plan: MountPla
 def _check_may_run_elsewhere(
     application: str, data: str, having: Sequence[NodeId], service: Service, hosts: Hosts
 ) -> None:
-    cause = (
-        f"{data} has data on {hosts.named(having)}, but the constraints or other data of {service.name} keep it away"
-    )
+    cause = f"{data} has data on {hosts.named(having)}, but {why_apart([service], having, hosts)}"
     hosts.check_may_start_without(application, cause, "let it run there first; you can then use 'gary move'")
 
 
@@ -190,6 +188,14 @@ def _is_placed(state: State, group: Sequence[Slot]) -> bool:
 def can_run(services: Iterable[Service], node: NodeId, hosts: Hosts) -> bool:
     room = hosts.rooms.get(node)
     return room is None or all(is_suitable(service, room, is_running_there=True) for service in services)
+
+
+def why_apart(services: Sequence[Service], nodes: Iterable[NodeId], hosts: Hosts) -> str:
+    """Say why ``services`` will not run on ``nodes``, which have their data."""
+    for service, node in product(services, nodes):
+        if (room := hosts.rooms.get(node)) and (reason := objection(requirement(service), room)):
+            return f"{service.name} cannot run on {hosts.name(node)}: {reason}"
+    return f"the constraints or other data of {services[0].name} keep it away"
 
 
 def _ambiguity_error(
