@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass
+
+from gary.model.lazy_dataclass import dataclass
 
 Labels = tuple[tuple[str, str], ...]
 Value = float | Mapping[Labels, float]

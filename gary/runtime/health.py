@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final
 
+from gary.model.lazy_dataclass import dataclass
 from gary.runtime.base import Health
 from gary.spec import Healthcheck
 

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import hashlib
-from dataclasses import dataclass, field
+from dataclasses import field
 from enum import StrEnum
+
+from gary.model.lazy_dataclass import dataclass
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from gary.model.lazy_dataclass import dataclass
 
 
 @dataclass(slots=True)

@@ -6,11 +6,12 @@ Files are listed as ``gary.spec.upload_modes`` describes.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
 
 from gary.core.io.base import IoRequest
 from gary.model.identity import DeploymentId
+from gary.model.lazy_dataclass import dataclass
 from gary.spec import Payload
 from gary.volumes.replication.snapshots import Store
 

@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from posixpath import normpath
 from typing import Any, Final
 
+from gary.model.lazy_dataclass import dataclass
 from gary.runtime.base import (
     LABEL_CONFINED,
     ContainerState,

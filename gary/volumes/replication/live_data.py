@@ -15,11 +15,12 @@ from __future__ import annotations
 import json
 import os
 import re
-from dataclasses import asdict, dataclass
+from dataclasses import asdict
 from pathlib import Path
 from posixpath import basename
 from typing import Final
 
+from gary.model.lazy_dataclass import dataclass
 from gary.spec.host_data import is_within
 from gary.volumes import paths
 from gary.volumes.base import DATA, DataKind, DataMount

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from gary.core.backups.job import Job
@@ -16,6 +15,7 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.io.backup_requests import RunCheck
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import service_of
+from gary.model.lazy_dataclass import dataclass
 from gary.protocol import operations as ops
 from gary.spec import Spec
 

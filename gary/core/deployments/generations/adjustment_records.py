@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 from gary.model.identity import Generation
+from gary.model.lazy_dataclass import dataclass
 
 _CLOCK_MAX = 2**62
 

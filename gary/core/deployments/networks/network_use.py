@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections import Counter
-from dataclasses import dataclass
 from functools import cached_property
 
 from gary.core.deployments.networks.address_allocation import Allocation
@@ -16,6 +15,7 @@ from gary.core.deployments.networks.addresses import (
     layout_of,
     networks_of,
 )
+from gary.model.lazy_dataclass import dataclass
 from gary.spec import Network, Spec
 
 
