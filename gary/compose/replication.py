@@ -10,12 +10,12 @@ from gary.compose import keys, values
 from gary.compose.errors import InvalidValue, Problems
 from gary.compose.readers import one_of, parsed
 from gary.compose.tree import Entry, Node, Table, entries_under
-from gary.spec import Condition, Mode, Partition, Replicate, RuntimeName, Service, Spec, has_home, sharing, sources
+from gary.spec import Condition, Mode, Partition, Replicate, RuntimeName, Service, Spec, has_home, sources
 from gary.spec.caches import as_cache, is_cache, leaves_anonymous_data
 from gary.spec.host_data import is_anonymous, memory_volumes
 from gary.spec.limits import COPIES_MAX, SECONDS_MAX, SNAPSHOT_INTERVAL_MIN_S
 from gary.spec.replication_defaults import with_defaults
-from gary.spec.ties import groups_of, required_ties, without_optional_ties
+from gary.spec.ties import groups_of, required_ties, sharing, without_optional_ties
 
 _INTERVALS_OF_LOSS: Final = 3
 

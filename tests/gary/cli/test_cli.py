@@ -863,10 +863,11 @@ def test_the_most_used_commands_start_without_slow_parts_of_the_standard_library
 
 
 @pytest.mark.long
-def test_listings_import_no_threads_no_settings_of_the_agent_and_no_table_of_rich() -> None:
+def test_listings_import_no_threads_settings_of_the_agent_codec_of_specs_or_table_of_rich() -> None:
     modules = ("ps", "ps_output", "protection", "status_summary")
     loaded = loaded_by(f"import gary.cli.app, {', '.join(f'gary.cli.status.{name}' for name in modules)}")
     assert not {"concurrent.futures", "logging", "gary.config", "rich.table", "gossip"} & loaded
+    assert not {"gary.spec.codec", "gary.spec.schema", "gary.spec.ties", "msgpack"} & loaded
 
 
 @pytest.mark.long

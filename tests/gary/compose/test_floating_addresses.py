@@ -10,8 +10,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.compose import ComposeErrors, load
-from gary.spec import Spec, SpecError, decode, encode, fingerprint, scaled, sharing
+from gary.spec import Spec, SpecError, decode, encode, fingerprint
+from gary.spec.changes import scaled
 from gary.spec.floating_addresses import checked_address
+from gary.spec.ties import sharing
 
 Yaml = dict[str, Any]
 IP = "192.168.1.50"

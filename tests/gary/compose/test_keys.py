@@ -21,11 +21,11 @@ from gary.spec import (
     RestartPolicy,
     Spec,
     Update,
-    changes,
     has_home,
     on_host,
-    sharing,
 )
+from gary.spec.changes import changes
+from gary.spec.ties import sharing
 
 
 def spec_of(keys: str, *, other: str = "", volume: str = "", directory: Path = Path("/srv/app")) -> Spec:

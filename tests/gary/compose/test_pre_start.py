@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 
 from gary.compose import ComposeErrors, load
-from gary.spec import Condition, Mode, RestartCondition, Service, sharing
+from gary.spec import Condition, Mode, RestartCondition, Service
+from gary.spec.ties import sharing
 from tests.gary.compose.judge import config, write
 
 FILE = """

@@ -12,19 +12,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.compose import ComposeErrors, load
-from gary.spec import (
-    Action,
-    Partition,
-    Replicate,
-    Spec,
-    SpecError,
-    changes,
-    decode,
-    encode,
-    from_json,
-    scaled,
-    to_json,
-)
+from gary.spec import Partition, Replicate, Spec, SpecError, decode, encode, from_json, to_json
+from gary.spec.changes import Action, changes, scaled
 from gary.spec.replication_faults import replicated_groups
 
 HOLD, HEAL, FAILOVER = Partition.HOLD, Partition.HEAL, Partition.FAILOVER

@@ -12,17 +12,8 @@ import pytest
 from gary.compose import ComposeErrors, load
 from gary.compose.schedules import time_zone
 from gary.core.deployments.backups.backup_history import due_at_s
-from gary.spec import (
-    Action,
-    RestartCondition,
-    Spec,
-    SpecError,
-    changes,
-    decode,
-    encode,
-    from_json,
-    to_json,
-)
+from gary.spec import RestartCondition, Spec, SpecError, decode, encode, from_json, to_json
+from gary.spec.changes import Action, changes
 
 Yaml = dict[str, Any]
 

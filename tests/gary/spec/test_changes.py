@@ -8,9 +8,7 @@ from typing import Any
 import pytest
 
 from gary.spec import (
-    Action,
     Alias,
-    Change,
     Constraint,
     Device,
     EndpointMode,
@@ -25,9 +23,8 @@ from gary.spec import (
     Spec,
     SpecError,
     Ulimit,
-    changes,
-    scaled,
 )
+from gary.spec.changes import Action, Change, changes, scaled
 
 WEB = Service("web", image="nginx:1", replicas=2, environment=(("TOKEN", "s3cret"), ("OLD", "x")))
 APP = Spec("app", (WEB,))

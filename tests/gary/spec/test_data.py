@@ -6,7 +6,8 @@ from typing import Any
 
 import pytest
 
-from gary.spec import Mode, Mount, MountType, Partition, Service, Spec, has_home, sharing, sources
+from gary.spec import Mode, Mount, MountType, Partition, Service, Spec, has_home, sources
+from gary.spec.ties import sharing
 
 VOLUME = Mount(MountType.VOLUME, "data", "/data")
 

@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from gary.compose import load
-from gary.spec import Action, Payload, Service, Spec, SpecError, changes, decode, encode, fingerprint
+from gary.spec import Payload, Service, Spec, SpecError, decode, encode, fingerprint
+from gary.spec.changes import Action, changes
 from gary.spec.pinning import with_restart_dependents
 from gary.spec.revisions import revised, with_versions_of
 

@@ -13,22 +13,19 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.spec import (
-    Action,
-    Change,
     Mode,
     Port,
     Service,
     Spec,
     SpecError,
-    changes,
     decode,
     encode,
     fingerprint,
     from_json,
     from_stored_json,
-    scaled,
     to_json,
 )
+from gary.spec.changes import Action, Change, changes, scaled
 from gary.spec.codec import NOT_IN_CONTAINER
 from gary.spec.limits import DEPTH_MAX
 from tests.gary.spec.test_codec import json_values, specs, texts

@@ -6,7 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from gary.spec import Action, Dependency, Origin, Pin, Service, Spec, SpecError, changes, fingerprint, pin_from_json
+from gary.spec import Dependency, Origin, Pin, Service, Spec, SpecError, fingerprint, pin_from_json
+from gary.spec.changes import Action, changes
 from gary.spec.pinning import with_pins_of, with_restart_dependents
 from simulations.content.images import make_image
 

@@ -7,13 +7,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.compose import ComposeErrors, load
-from gary.spec import Partition, decode, encode, fingerprint, from_json, scaled, sharing, to_json
+from gary.spec import Partition, decode, encode, fingerprint, from_json, to_json
+from gary.spec.changes import scaled
 from gary.spec.fillers import fillers
 from gary.spec.older_specs import LABEL
 from gary.spec.replication_faults import replicated_groups
 from gary.spec.stops import stopped
 from gary.spec.tie_faults import tie_faults
-from gary.spec.ties import groups_of, required_ties, ties
+from gary.spec.ties import groups_of, required_ties, sharing, ties
 
 HEAL = {"x-gary": {"partition": "heal"}}
 HOST = {"network_mode": "host"}

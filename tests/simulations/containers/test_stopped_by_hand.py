@@ -10,7 +10,8 @@ from gary.cli.status.replica_table import problem_lines
 from gary.compose import load
 from gary.runtime.base import Container, ContainerState, Health
 from gary.runtime.memory import Behaviour
-from gary.spec import changes, fingerprint
+from gary.spec import fingerprint
+from gary.spec.changes import changes
 from simulations.host import Host
 from tests.simulations.containers.test_paused_and_stopped import CHECK, Shop
 from tests.simulations.replication.test_fenced_services import World

@@ -11,7 +11,8 @@ from gary.core.io.snapshot_requests import ReserveSpace, StartFromSnapshot, Take
 from gary.core.replication.group import Group
 from gary.model.host_faults import HostFault
 from gary.runtime.base import ContainerState
-from gary.spec import Partition, Port, Spec, scaled
+from gary.spec import Partition, Port, Spec
+from gary.spec.changes import scaled
 from gary.spec.replication import Replicate
 from gary.volumes.replication.snapshots import WriteCheck
 from simulations.checkers.replicated_writes import ReplicatedWrites

@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 
-from gary.spec import Partition, scaled, to_json
+from gary.spec import Partition, to_json
+from gary.spec.changes import scaled
 from simulations.checkers.data_loss import DataLoss
 from simulations.checkers.failover import CurrentData, SingleWriter, Successions
 from simulations.checkers.replicated_writes import ReplicatedWrites

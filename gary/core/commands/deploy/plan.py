@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from gary import spec as specs
 from gary.core.commands.command import Command
 from gary.core.commands.deploy import replication_check
 from gary.core.commands.deploy import warnings as deploy_warnings
@@ -23,6 +22,7 @@ from gary.core.deployments.volumes.chosen_locations import with_locations
 from gary.model.identity import DeploymentId
 from gary.protocol import operations as ops
 from gary.spec import Spec
+from gary.spec.changes import changes
 from gary.spec.drills import drill_of
 
 if TYPE_CHECKING:
@@ -52,7 +52,7 @@ def plan_change(
         "created": old is None,
         "changes": [
             {"service": change.service, "action": change.action.value, "detail": change.detail}
-            for change in specs.changes(old, spec)
+            for change in changes(old, spec)
         ],
         "notes": [*deploy_notes(old, spec), *client_notes(old, spec), *unreachable, *seeding.notes],
         "with_new_mounts": [each.name for each in spec.services if each.mounts != mounts_before.get(each.name, ())],

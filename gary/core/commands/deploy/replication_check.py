@@ -21,10 +21,11 @@ from gary.core.replication.failover.protocol import VOTERS_MIN
 from gary.core.replication.prediction import Obstacle, planned_obstacle
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import Generation, service_of
-from gary.spec import Partition, Service, Spec, has_home, sharing
+from gary.spec import Partition, Service, Spec, has_home
 from gary.spec.caches import is_cache
 from gary.spec.host_data import group_name, is_within
 from gary.spec.replication_faults import replicated_groups, unfenced
+from gary.spec.ties import sharing
 from gary.text.shell_commands import shell_command
 from gary.volumes.base import DataKind, DataMount
 

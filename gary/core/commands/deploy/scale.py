@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from gary import spec as specs
 from gary.core.commands.command import Command
 from gary.core.commands.deploy.generations import change
 from gary.core.commands.deploy.mount_planning import _grouped
@@ -17,6 +16,7 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.volumes.data_places import stored_data
 from gary.model.errors import CommandError, ErrorCode
 from gary.spec import Spec, SpecError
+from gary.spec.changes import scaled
 from gary.spec.replica_data import divided_data_faults
 from gary.spec.replication_faults import with_groups
 from gary.spec.stops import started
@@ -44,7 +44,7 @@ def checked_scale(state: State, counts: Mapping[str, int]) -> Spec:
     assert state.spec is not None
     ungrouped = {name: "" for name, service in state.services.items() if service.group}
     try:
-        spec = specs.scaled(with_groups(state.spec, ungrouped), counts)
+        spec = scaled(with_groups(state.spec, ungrouped), counts)
     except SpecError as error:
         raise CommandError(ErrorCode.BAD_REQUEST, str(error), "'gary status' lists the services") from error
     before = started(state.spec, state.services)

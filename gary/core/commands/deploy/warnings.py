@@ -26,7 +26,7 @@ from gary.core.deployments.volumes.data_places import services_with_anonymous_da
 from gary.core.host.resources import AvailableResources
 from gary.core.nodes.node_profile import CPU_STEP, MEMORY_STEP_BYTES, Profile
 from gary.model.identity import Slot, service_of
-from gary.spec import Mode, Partition, Service, Spec
+from gary.spec import Mode, Partition, Service, Spec, ties
 from gary.spec.caches import has_only_anonymous_data
 from gary.spec.files import shown_path
 from gary.spec.host_data import FILE, TREE, has_initial_contents, is_anonymous
@@ -107,7 +107,7 @@ def _limit(service: Service, room: AvailableResources) -> tuple[int, str]:
 def failover_warnings(spec: Spec, rooms: Sequence[AvailableResources], explained: Set[str] = frozenset()) -> list[str]:
     """Return a warning for each service that cannot fail over if its host goes down, except the ``explained``."""
     bound = bound_services(spec, rooms)
-    jobs, sharing = {each.name for each in spec.services if is_job(spec, each)}, specs.sharing(spec)
+    jobs, sharing = {each.name for each in spec.services if is_job(spec, each)}, ties.sharing(spec)
     # The warning about a service covers the jobs that prepare its data.
     skipped = {*explained, *(name for name in jobs if (bound.keys() - jobs) & set(sharing.get(name, ())))}
     return [f"{name} will not move if its host fails: {why}" for name, why in bound.items() if name not in skipped]
@@ -129,7 +129,7 @@ def anonymous_volume_warnings(state: State, spec: Spec, adopted: Iterable[Slot])
         service.name: anonymous_data_warning(service.name)
         for service in _replicated(spec)
         if service.name in names and has_only_anonymous_data(service)
-        if not any(each.replicate and each.name in specs.sharing(spec).get(service.name, ()) for each in spec.services)
+        if not any(each.replicate and each.name in ties.sharing(spec).get(service.name, ()) for each in spec.services)
     }
 
 
@@ -153,7 +153,7 @@ def bound_services(spec: Spec, rooms: Sequence[AvailableResources]) -> dict[str,
     """Return the services whose replicas cannot leave their hosts, each with the reason."""
     new = {directory.path for directory in spec.new_directories}
     bindings = {service.name: _why_bound_to_host(service, rooms, new) for service in _replicated(spec)}
-    sharing, found = specs.sharing(spec), {}
+    sharing, found = ties.sharing(spec), {}
     for name, binding in bindings.items():
         partners = sorted(other for other in sharing.get(name, ()) if bindings.get(other))
         if binding or partners:

@@ -21,6 +21,7 @@ from gary.core.deployments.generations.generation_clocks import WHOLE_SPECS, is_
 from gary.model.identity import Generation
 from gary.model.lazy_dataclass import dataclass
 from gary.spec import Service, Spec, SpecError, stops
+from gary.spec.changes import scaled
 from gary.spec.replica_data import divided_data_faults
 
 COMMANDS: Final = ("scale", "restart", "stop", "start")
@@ -116,7 +117,7 @@ def _adjusted(spec: Spec, command: Iterable[Adjustment]) -> Spec:
     services = (_started_with(each, wanted) if each.name in named else each for each in spec.services)
     before, spec = stops.started(spec, named), replace(spec, services=tuple(services))
     counts = {name: values[name, _REPLICAS] for name in named if (name, _REPLICAS) in values}
-    spec = specs.scaled(spec, {name: int(count) if count.isdecimal() else -1 for name, count in counts.items()})
+    spec = scaled(spec, {name: int(count) if count.isdecimal() else -1 for name, count in counts.items()})
     for fault in divided_data_faults(spec, before):
         raise SpecError(".".join(fault.keys), fault.reason)
     spec = stops.stopped(spec, [name for name in named if wanted[name, _STOPPED]])

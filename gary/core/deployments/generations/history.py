@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Container
 from typing import Final
 
-from gary import spec as specs
 from gary.core.deployments.containers.crash_loops import failed_services, unsteady_versions
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.format_floor import raise_format
@@ -28,7 +27,7 @@ from gary.core.deployments.updates.choose_settings import is_job
 from gary.core.deployments.updates.update_records import UpdateStage
 from gary.model.identity import Generation, Slot, service_of
 from gary.spec import Spec
-from gary.spec.changes import Action
+from gary.spec.changes import Action, changes
 
 HISTORY_MAX: Final = 20
 PLACEHOLDERS_KEPT: Final = 50
@@ -58,8 +57,8 @@ def add_generation(
     if spec.services:
         ended = Outcome.UNKNOWN if state.effective is None else current_outcome(state, view, is_replaced=True)
         done = done_jobs or still_done(state, cause.action, spec, named)
-        changes, is_unsteady = summary(state.spec, spec), bool(unsteady_versions(state, cause.at_s))
-        draft.record_history(HistoryRecord(generation, cause, changes, state.effective, ended, done, is_unsteady))
+        rows, is_unsteady = summary(state.spec, spec), bool(unsteady_versions(state, cause.at_s))
+        draft.record_history(HistoryRecord(generation, cause, rows, state.effective, ended, done, is_unsteady))
     if state.spec is not None:
         for record in adjustments_by(
             cause.action, state.spec, spec, command_clock(state, cause.at_s), generation, named
@@ -80,9 +79,9 @@ def _fix_numbers(draft: Draft, state: State, instance: str) -> None:
 
 def summary(old: Spec | None, new: Spec) -> tuple[tuple[str, str, str], ...]:
     """Return the changes from ``old`` to ``new`` in a limited size."""
-    changes = [change for change in specs.changes(old, new) if change.action is not Action.KEEP]
-    rows = [(change.service, change.action.value, _shortened(change.detail)) for change in changes[:CHANGES_MAX]]
-    more = [("", Action.UPDATE.value, f"{len(changes) - CHANGES_MAX} more changes")] if changes[CHANGES_MAX:] else []
+    found = [change for change in changes(old, new) if change.action is not Action.KEEP]
+    rows = [(change.service, change.action.value, _shortened(change.detail)) for change in found[:CHANGES_MAX]]
+    more = [("", Action.UPDATE.value, f"{len(found) - CHANGES_MAX} more changes")] if found[CHANGES_MAX:] else []
     return (*rows, *more)
 
 

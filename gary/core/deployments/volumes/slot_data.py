@@ -12,7 +12,7 @@ from gary.core.deployments.volumes.volume_locations import HomeRecord, Location,
 from gary.core.replication.failover.records import GroupEntry
 from gary.model.identity import NodeId, Slot, service_of
 from gary.model.lazy_dataclass import dataclass
-from gary.spec import Service, Spec
+from gary.spec import Service, Spec, ties
 from gary.spec.caches import has_only_anonymous_data
 from gary.spec.fillers import fillers
 
@@ -112,7 +112,7 @@ class SlotData:
     @cached_property
     def sharing(self) -> Mapping[str, frozenset[str]]:
         """For each service that has a tie, the services that must run on the same node (see ``gary.spec.ties``)."""
-        return {} if self.spec is None else specs.sharing(self.spec)
+        return {} if self.spec is None else ties.sharing(self.spec)
 
     @cached_property
     def fillers(self) -> Mapping[str, frozenset[str]]:

@@ -18,9 +18,10 @@ from gary.core.host.host_policy import Policy
 from gary.core.volumes.path_search import PROJECT, HashedPath, SearchShared, trail
 from gary.model.errors import CommandError
 from gary.model.identity import Generation
-from gary.spec import Spec, SpecError, fingerprint, from_json, sharing, sources, to_json
+from gary.spec import Spec, SpecError, fingerprint, from_json, sources, to_json
 from gary.spec.host_data import is_within
 from gary.spec.replication_defaults import LABEL
+from gary.spec.ties import sharing
 from gary.uploads.network_storage import is_on_network
 from gary.uploads.search import search
 from tests.gary.compose.test_replication import DEFAULT, FAILOVER, HEAL, HOLD, parse, service, settings

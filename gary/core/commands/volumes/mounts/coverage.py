@@ -20,12 +20,12 @@ from gary.core.deployments.volumes.data_mounts import is_replicated_path, uncopi
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import service_of
 from gary.model.lazy_dataclass import dataclass
-from gary.spec import Mode, Mount, MountType, Partition, Replicate, RuntimeName, Service, Spec, sharing, sources
+from gary.spec import Mode, Mount, MountType, Partition, Replicate, RuntimeName, Service, Spec, sources
 from gary.spec.caches import as_cache, is_cache
 from gary.spec.host_data import host_path_of, is_among_system_files, is_system_path, is_within, source_of, written_data
 from gary.spec.replication_defaults import defaults_of, replicates_by_default, without_defaults
 from gary.spec.replication_faults import replication_faults, unfenced
-from gary.spec.ties import groups_of, required_ties, without_optional_ties
+from gary.spec.ties import groups_of, required_ties, sharing, without_optional_ties
 
 _CHOOSE = "list it in the service's x-gary.include_data to replicate it, or in exclude_data to fail over without it"
 
