@@ -17,7 +17,6 @@ import socket
 import sys
 import threading
 from contextlib import suppress
-from pathlib import Path
 from typing import Final
 
 from gary.network.cluster_socket.base import CONTROL_NAME, COUNTERS
@@ -31,10 +30,12 @@ _NOBODY: Final = 65534
 
 def main(path: str, build: str, agent: int, *files: int) -> None:
     """Serve the socket in the directory ``path``, until an agent or the directory's removal ends this process."""
-    Path("/proc/self/comm").write_text(PROCESS_NAME)
+    with open("/proc/self/comm", "wb") as name:  # noqa: PTH123 - pathlib costs memory
+        name.write(PROCESS_NAME.encode())
     os.chdir(path)
     directory, control = os.open(".", os.O_PATH), socket.socket(socket.AF_UNIX)
-    Path(CONTROL_NAME).unlink(missing_ok=True)
+    with suppress(FileNotFoundError):
+        os.unlink(CONTROL_NAME)  # noqa: PTH108 - likewise
     control.bind(CONTROL_NAME)
     control.listen()
     if os.geteuid() == 0:  # The clients face the internet.

@@ -59,10 +59,14 @@ import gary.core.replication.group, gary.daemon.replication.live_host, gary.daem
 import gary.core.commands.deploy.deploy, gary.core.commands.status.status
 """
 PROCESSES = {
-    "agent": Process("asyncio, hashlib, shutil, sqlite3", AGENT, 41.1, 778, ("cryptography", "gary.transfer.server")),
-    "worker": Process("hashlib, shutil, ssl", "import gary.transfer.worker", 8.3, 78, ("asyncio", "gary.spec")),
+    "agent": Process("asyncio, hashlib, shutil, sqlite3", AGENT, 36.3, 783, ("cryptography", "gary.transfer.server")),
+    "worker": Process("hashlib, shutil, ssl", "import gary.transfer.worker", 8.1, 81, ("asyncio", "gary.spec")),
     "socket": Process(
-        "hashlib, socket", "import gary.network.cluster_socket.process", 2.5, 12, ("dataclasses", "email", "ssl")
+        "hashlib, socket",
+        "import gary.network.cluster_socket.process",
+        2.2,
+        12,
+        ("dataclasses", "email", "pathlib", "ssl"),
     ),
     "dns": Process("socket", "import gary.network.dns.process", 0.2, 15, ("re", "typing")),
 }
