@@ -10,11 +10,14 @@ import cProfile
 import pytest
 
 from gary.core.client.listings import PLACES_KEPT_S
+from gary.core.deployments.deployment import Deployment
 from gary.core.tasks import Tasks
 from gary.model import identity
 from gary.protocol import operations as ops
+from gary.spec import File, FileKind, Service, Spec
 from tests.benchmarks.agent_inputs import around_inputs
 from tests.benchmarks.command_growth import labelling_volumes, small
+from tests.simulations.access.test_external_secrets import put, values
 from tests.simulations.support import cluster_of
 
 pytestmark = pytest.mark.long
@@ -77,6 +80,25 @@ def test_each_volume_of_many_applications_costs_as_much_as_each_of_few():
 
     none, few, many = map(calls, (0, 4, 16))
     assert (many - none) / 16 < 1.1 * (few - none) / 4
+
+
+def test_a_new_secret_value_concerns_only_that_secret_and_its_users(monkeypatch):
+    cluster, evaluated, evaluate = cluster_of(1, 1), set(), Deployment.evaluate
+    for name in ("common", *NAMES):
+        put(cluster, b"old", name=name)
+    for name in NAMES:
+        files = tuple(File(FileKind.SECRET, each, f"/run/secrets/{each}", external=each) for each in ("common", name))
+        assert cluster.deploy(cluster.hosts[0], Spec(name, (Service("web", "img", files=files),))).error is None
+    cluster.run(5.0)
+
+    def noted(deployment, now, **options):
+        evaluated.add(deployment.name)
+        evaluate(deployment, now, **options)
+
+    monkeypatch.setattr(Deployment, "evaluate", noted)
+    put(cluster, b"new", name="app0")
+    assert evaluated == {"secret.app0", "app0", "secret.common"}
+    assert cluster.run_until(lambda: values(cluster).count(b"new") == 1, 30.0)
 
 
 def test_a_deploy_costs_as_much_beside_many_similar_removed_applications_as_beside_one(monkeypatch):

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
+from typing import NamedTuple
 
 from gary.core.access.key_access import KeyAccess
 from gary.core.clock import Clock, DelayedCall
@@ -28,6 +29,17 @@ from gary.model.identity import DeploymentId, Generation, NodeId
 from gary.spec.external import PREFIX, external_files
 
 ASK_AGAIN_S = 2.0
+
+
+class _Summary(NamedTuple):
+    """The ``facts`` of a secret or an application that decide which values go where.
+
+    ``names``: that of the secret, or those of the secrets that the application uses.
+    """
+
+    is_secret: bool
+    names: frozenset[str]
+    facts: tuple[object, ...]
 
 
 class ExternalSecrets:
@@ -54,8 +66,8 @@ class ExternalSecrets:
         self._outbox = outbox
         self._deployments = deployments
         self._evaluate = evaluate
-        self._seen: dict[DeploymentId, tuple[object, ...]] = {}
-        """The ``_summary`` of each local secret and of each application that uses one, when last synchronized."""
+        self._seen: dict[DeploymentId, _Summary] = {}
+        """Each local secret and each application that uses one, when last synchronized."""
         self._changed: set[DeploymentId] = set()
         self._asks = 0
         self._next_ask = DelayedCall(clock, ASK_AGAIN_S, self._ask_for_missing)
@@ -83,8 +95,11 @@ class ExternalSecrets:
 
     def values_for(self, application: State) -> dict[str, Value]:
         """Return the values on this node that ``application`` may have, if they are no older than its own."""
-        origins, barred = application.secrets, self.objections(application)
-        return _values({name: access for name, access in self.held(origins).items() if name not in barred}, origins)
+        origins = application.secrets
+        held = self.held(origins).items()
+        return _values(
+            {name: each for name, each in held if not each.objection(application, origins[name].instance)}, origins
+        )
 
     def objections(self, application: State) -> dict[str, str]:
         """Return why ``application`` gets no new values, for each such secret on this node."""
@@ -116,23 +131,37 @@ class ExternalSecrets:
         """After a change, update each secret's list of users, and let applications pick up new secret values."""
         if not self._changed:
             return
-        candidates, self._changed = self._changed | self._seen.keys(), set()
-        states = ((id, self._deployments[id].state) for id in sorted(candidates & self._deployments.keys()))
-        seen = {id: self._summary(id) for id, state in states if state.secrets or state.value}
-        if seen == self._seen:
+        candidates, self._changed = self._changed, set()
+        changes = {id: versions for id in candidates if (versions := self._update(id))}
+        if not changes:
             return
-        self._seen = seen
-        for id in seen:
-            self._evaluate(id)
+        # A secret affects only the applications that use it, and an application only its secrets.
+        affected = {
+            (not each.is_secret, name) for versions in changes.values() for each in versions for name in each.names
+        }
+        for id, seen in sorted(self._seen.items()):
+            if id in changes or any((seen.is_secret, name) in affected for name in seen.names):
+                self._evaluate(id)
         if not self._next_ask.is_scheduled:
             self._ask_for_missing()
 
-    def _summary(self, id: DeploymentId) -> tuple[object, ...]:
-        """Return the facts of a secret or an application that decide which values go where."""
-        document = self._deployments[id].document
-        state = document.state
+    def _update(self, id: DeploymentId) -> list[_Summary]:
+        """Read a deployment again. If it has changed, return its old and its new summary, as far as they exist."""
+        old, new = self._seen.pop(id, None), self._summary(id)
+        if new is not None:
+            self._seen[id] = new
+        return [] if old == new else [each for each in (old, new) if each is not None]
+
+    def _summary(self, id: DeploymentId) -> _Summary | None:
+        if (deployment := self._deployments.get(id)) is None:
+            return None
+        document, state = deployment.document, deployment.state
+        if not (state.secrets or state.value):
+            return None
+        names = frozenset(state.secrets or [state.name.removeprefix(PREFIX)])
         keys = {key for key in state.operators if self._key_access.may_deploy(key, state)}
-        return state.effective, state.instances, keys, state.value and self.access(document).tokens
+        facts = state.effective, state.instances, keys, state.value and self.access(document).tokens
+        return _Summary(not state.secrets, names, facts)
 
     def ask_for(self, origins: Iterable[tuple[str, Generation]]) -> bool:
         """Request the secrets in ``origins`` that this node lacks from other nodes. Return whether any were missing."""
