@@ -57,6 +57,7 @@ def is_offline(here: NotifyingNode) -> bool:
 def of_hosts(here: NotifyingNode) -> Iterator[Alert]:
     """Yield the alerts that every node can see. A host under maintenance has none."""
     cluster, gone, view = here.cluster, gone_nodes(here), here.cluster.view(State())
+    is_catching_up = here.clock.now < here.swim.reconnected_at + LOST_S  # After a gap, the peers return one by one.
     for node in cluster.away():
         if node not in gone and (cluster.knows(node) or not is_offline(here)):
             detail = (
@@ -67,7 +68,7 @@ def of_hosts(here: NotifyingNode) -> Iterator[Alert]:
             if overload := last_overload(node, view):
                 title = f"{cluster.display_name(node)} is not responding{overload}"
                 detail = "Other hosts take over what they can. If it does not recover by itself, reboot it."
-            patience_s = math.inf if is_under_maintenance(here, node) else patience_for(here, node)
+            patience_s = math.inf if is_catching_up or is_under_maintenance(here, node) else patience_for(here, node)
             yield Alert(Subject(Kind.LOST, "", node), title, detail, "Run: gary nodes", patience_s)
     if not is_offline(here):
         yield from _of_lost_deployments(here)

@@ -64,6 +64,8 @@ class Delivery:
 
     ``told_at``: when this node last heard of a message. At first, peers need time to share their notices.
     ``busy_at``: see ``due_at``. ``waiting``: the nodes whose turns follow while this node makes its first attempt.
+    ``raised``: the alarms about hosts that this node has sent. It keeps them until their end, even if it is no longer
+    a watcher. A node that was cut off is the only one that knows its alarms.
     """
 
     receiver: Receiver
@@ -71,6 +73,7 @@ class Delivery:
     told: dict[Subject, Notice] = field(default_factory=dict)
     busy_at: float = -math.inf
     waiting: Sequence[NodeId] = ()
+    raised: set[Subject] = field(default_factory=set)
     is_sending: bool = False
     failures: int = 0
     retry_at: float = 0.0
@@ -196,10 +199,12 @@ class NotificationManager:
         for deployment in here.deployments.values():
             self._read(deployment)
         for delivery in self.deliveries.values():
+            delivery.raised &= {subject for subject, notice in delivery.told.items() if notice.title}
             delivery.told = {
                 subject: notice
                 for subject, notice in delivery.told.items()
-                if here.node in self._audience(subject) and not is_expired(subject, notice, here.clock.wall_s())
+                if subject in delivery.raised or here.node in self._audience(subject)
+                if not is_expired(subject, notice, here.clock.wall_s())
             }
         known = {*here.deployments, *(subject.deployment for each in self.deliveries.values() for subject in each.told)}
         self._members = {id: members for id, members in self._members.items() if id in known}
@@ -312,6 +317,7 @@ class NotificationManager:
             here.counters["notifications_dropped"] += 1
             here.events.tell("notify", f"gave up on a message to the receiver {delivery.receiver.name}")
         delivery.failures, delivery.told_at = 0, here.clock.now
+        delivery.raised.update(each.subject for each in news if not each.subject.deployment)
         for each in news:
             self._record(delivery, each.subject, notice_of(each, delivery.told.get(each.subject), here.clock.wall_s()))
         self._save_and_share()
@@ -340,7 +346,8 @@ class NotificationManager:
             here.persist([put_notices(_encoded(rows))], self._end_saving)
         wanted: dict[tuple[NodeId, int], _Rows] = {}
         for key, notice in rows.items():
-            for node in self._audience(key[1]):
+            audience = self._audience(key[1])
+            for node in audience if here.node in audience else ():
                 if node != here.node and (epoch := here.cluster.alive.get(node)) is not None:
                     wanted.setdefault((node, epoch), {})[key] = notice
         before, self._shared = self._shared, {}

@@ -170,6 +170,36 @@ def test_the_last_survivor_reports_all_others_in_one_message(cluster: Cluster) -
     assert phone.during(QUIET_S) == [f"{min(host.name for host in lost)} is down (and 1 other problem)"]
 
 
+def test_a_host_that_was_cut_off_ends_its_alarms_although_it_no_longer_reports_on_hosts() -> None:
+    cluster = cluster_of(manager.WATCHERS + 1, 1)
+    phone, host = Phone(cluster, "pagerduty://key@token"), by_turn(cluster)[-1]
+    cluster.run(5.0)
+    cluster.cut(host)
+    cluster.run(QUIET_S)
+    cluster.heal()
+    cluster.run(2 * QUIET_S)
+    parts = [part for each in phone.unread() for part in each.message.parts]
+    begun, ended = (sorted(part.key for part in parts if part.is_alarm is is_alarm) for is_alarm in (True, False))
+    assert (len(begun), begun) == (len(cluster.hosts), ended)
+
+
+def test_a_host_that_was_offline_does_not_report_the_peers_that_it_has_yet_to_hear_from() -> None:
+    cluster = cluster_of(manager.WATCHERS + 1, 1)
+    phone, (*others, peer, host) = Phone(cluster), by_turn(cluster)
+    cluster.run(5.0)
+    cluster.cut(host)
+    cluster.receivers.unreachable = {host.name}
+    (delivery,) = host.agent.here.notifications.deliveries.values()
+    assert cluster.run_until(lambda: delivery.failures == 2, 2 * QUIET_S)
+    cluster.run(delivery.retry_at - cluster.clock.now - 1.0)
+    cluster.receivers.unreachable = set()
+    cluster.partition(others, [peer, host])
+    cluster.run(4.0)
+    cluster.heal()
+    cluster.run(QUIET_S)
+    assert [each.message.title for each in phone.unread()] == [f"{host.name} is down", f"Resolved: {host.name} is down"]
+
+
 def test_a_large_cluster_sends_each_message_once() -> None:
     cluster = cluster_of(manager.WATCHERS + 3, 1)
     phone, (first, *_, last) = Phone(cluster), by_turn(cluster)
