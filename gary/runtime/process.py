@@ -76,6 +76,9 @@ class ProcessRuntime(OwnLoop):
         self._settled: set[str] = set()
         self._stops: dict[str, asyncio.Task[None]] = {}
         self._stepping = asyncio.Lock()
+        self._scanning = asyncio.Lock()
+        self._scanned: tuple[int, linux_processes.Snapshot] | None = None
+        """The last scan of the host's processes, and when it began on the clock of ``time.monotonic_ns``."""
         self._reapers: set[asyncio.Task[None]] = set()
         self._trimming: asyncio.Task[None] | None = None
         self._listeners: list[asyncio.Event] = []
@@ -371,10 +374,8 @@ class ProcessRuntime(OwnLoop):
         """Wait until the supervising shell has started the program, because an earlier stop signal would be lost."""
         leader = linux_processes.command_line(run.process)
         while linux_processes.age_s(run.process) < STARTUP_S_MAX and linux_processes.is_alive(run.process):
-            if any(
-                linux_processes.command_line(process) not in (b"", leader)
-                for process in linux_processes.marked(record.id)
-            ):
+            marked = (await self._scan()).marked(record.id)
+            if any(linux_processes.command_line(process) not in (b"", leader) for process in marked):
                 return
             await asyncio.sleep(STARTUP_S_MAX / 100)
 
@@ -385,14 +386,24 @@ class ProcessRuntime(OwnLoop):
 
     async def _kill_leftovers(self, record: Record, run: Run | None) -> None:
         """Kill all remaining processes of a container run and wait for them to exit. Raises ``TimeoutError``."""
-        async with asyncio.timeout(KILL_S_MAX):
-            while left := await asyncio.to_thread(_processes, record, run):
-                if _last_run(record) != run:
-                    return  # Another runtime restarted the container, so these processes may belong to the new run.
-                for process in left:
-                    linux_processes.send(process, signal.SIGKILL)
+        deadline = None
+        while left := _processes(await self._scan(), record, run):
+            if _last_run(record) != run:
+                return  # Another runtime restarted the container, so these processes may belong to the new run.
+            for process in left:
+                linux_processes.send(process, signal.SIGKILL)
+            deadline = deadline or asyncio.get_running_loop().time() + KILL_S_MAX
+            async with asyncio.timeout_at(deadline):
                 for process in left:
                     await _wait_and_reap(process)
+
+    async def _scan(self) -> linux_processes.Snapshot:
+        """Return a scan that began after this call. Containers that stop together share it, because it is slow."""
+        asked_ns = time.monotonic_ns()
+        async with self._scanning:
+            if self._scanned is None or self._scanned[0] <= asked_ns:
+                self._scanned = time.monotonic_ns(), await asyncio.to_thread(linux_processes.Snapshot)
+            return self._scanned[1]
 
     # Monitoring
 
@@ -483,16 +494,17 @@ class ProcessRuntime(OwnLoop):
 def live_processes(directory: Path) -> list[linux_processes.Identity]:
     """Return the live processes of all containers under ``directory``, for a caller that has to kill them all."""
     records = Records(directory.absolute()).refresh().values()
-    return [process for record in records for process in _processes(record, _last_run(record))]
+    scanned = linux_processes.Snapshot()
+    return [process for record in records for process in _processes(scanned, record, _last_run(record))]
 
 
-def _processes(record: Record, run: Run | None) -> list[linux_processes.Identity]:
+def _processes(scanned: linux_processes.Snapshot, record: Record, run: Run | None) -> list[linux_processes.Identity]:
     """Return all live processes of a container, oldest first.
 
     The session of a finished run is not searched, because its id may have been reused by an unrelated session.
     """
-    in_session = [] if run is None or run.is_over else linux_processes.in_session(run.process)
-    return sorted({*linux_processes.marked(record.id), *in_session}, key=linux_processes.age_order)
+    in_session = [] if run is None or run.is_over else scanned.in_session(run.process)
+    return sorted({*scanned.marked(record.id), *in_session}, key=linux_processes.age_order)
 
 
 async def _wait_and_reap(process: linux_processes.Identity) -> None:

@@ -21,6 +21,7 @@ from gary.system.syscalls import pidfd_open, spawn_session
 MARKER: Final = "GARY_CONTAINER"
 """The environment variable that all processes of a container inherit. It finds processes that left the session."""
 
+_MARKED: Final = f"{MARKER}=".encode()
 _PROC: Final = Path("/proc")
 
 
@@ -154,18 +155,35 @@ def reap(process: Identity) -> int | None:
 def marked(container_id: str) -> list[Identity]:
     """Return the live processes whose ``GARY_CONTAINER`` variable is ``container_id``, oldest first.
 
-    Some programs overwrite their environment to set a process title. Only ``in_session`` finds those.
+    Some programs overwrite their environment to set a process title. Only ``Snapshot.in_session`` finds those.
     """
-    wanted = f"{MARKER}={container_id}".encode()
-    return _live(pid for pid in _pids() if wanted in _environment(pid).split(b"\0"))
+    return Snapshot().marked(container_id)
 
 
-def in_session(leader: Identity) -> list[Identity]:
-    """Return the live processes in the session that ``leader`` started, oldest first. The leader may have exited."""
-    began = status(leader.pid)
-    if boot() != leader.boot or (began is not None and began.started_ticks != leader.started_ticks):
-        return []  # The kernel reuses a pid only after its session has no processes left.
-    return _live(pid for pid in _pids() if (found := status(pid)) is not None and found.session == leader.pid)
+class Snapshot:
+    """The processes that lived during one scan of ``/proc``. Its methods return them oldest first."""
+
+    def __init__(self) -> None:
+        self._by_marker: dict[bytes, list[Identity]] = {}
+        self._by_session: dict[int, list[Identity]] = {}
+        now = boot()
+        for pid in _pids():
+            if (found := status(pid)) is not None and not found.has_ended:
+                process = Identity(pid, found.started_ticks, now)
+                self._by_session.setdefault(found.session, []).append(process)
+                for variable in _environment(pid).split(b"\0"):
+                    if variable.startswith(_MARKED):
+                        self._by_marker.setdefault(variable.removeprefix(_MARKED), []).append(process)
+
+    def marked(self, container_id: str) -> list[Identity]:
+        return sorted(self._by_marker.get(container_id.encode(), ()), key=age_order)
+
+    def in_session(self, leader: Identity) -> list[Identity]:
+        """Return the processes in the session that ``leader`` started. The leader may have exited."""
+        began = status(leader.pid)
+        if boot() != leader.boot or (began is not None and began.started_ticks != leader.started_ticks):
+            return []  # The kernel reuses a pid only after its session has no processes left.
+        return sorted(self._by_session.get(leader.pid, ()), key=age_order)
 
 
 @dataclass(frozen=True, slots=True)
@@ -222,15 +240,6 @@ def _sockets(pid: int) -> Iterator[str]:
 
 def _pids() -> Iterator[int]:
     return (int(entry.name) for entry in os.scandir(_PROC) if entry.name.isdecimal())
-
-
-def _live(pids: Iterator[int]) -> list[Identity]:
-    now = boot()
-    seen = ((pid, status(pid)) for pid in pids)
-    found = [
-        Identity(pid, state.started_ticks, now) for pid, state in seen if state is not None and not state.has_ended
-    ]
-    return sorted(found, key=age_order)
 
 
 def age_order(process: Identity) -> tuple[int, int]:

@@ -9,6 +9,7 @@ import os
 import signal
 import sys
 import threading
+import time
 from collections.abc import AsyncIterator
 from contextlib import aclosing, suppress
 from dataclasses import asdict, replace
@@ -163,13 +164,32 @@ async def test_an_unrelated_session_is_not_mistaken_for_that_of_an_exited_contai
     leader = processes.spawn(["/bin/sh", "-c", "sleep 600 &"], {}, tmp_path / "out", tmp_path / "out")
     await processes.wait_for_exit(leader)
     processes.reap(leader)
-    (unrelated,) = processes.in_session(leader)
+    (unrelated,) = processes.Snapshot().in_session(leader)
     try:
         path.write_text(json.dumps({**json.loads(path.read_bytes()), **asdict(leader)}))
         await bench.open().stop(started.id, 0)
         assert processes.is_alive(unrelated)
     finally:
         processes.send(unrelated, signal.SIGKILL)
+
+
+@pytest.mark.long
+async def test_stops_share_their_searches_for_processes_and_a_slow_search_fails_none(
+    bench: Bench, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    runtime, searches, scandir = bench.open(), [], os.scandir
+    started = [await runtime.start(bench.request(index=index)) for index in range(20)]
+
+    def slow_at_first(path: Any) -> Any:
+        if path == Path("/proc"):
+            searches.append(path)
+            time.sleep(1.1 * (len(searches) == 1))
+        return scandir(path)
+
+    monkeypatch.setattr("gary.runtime.process.KILL_S_MAX", 1.0)
+    monkeypatch.setattr(os, "scandir", slow_at_first)
+    await asyncio.gather(*(runtime.stop(each.id, 0) for each in started))
+    assert 0 < len(searches) < len(started)
 
 
 async def test_killing_the_supervisor_kills_the_program_and_leaves_no_exit_code(bench: Bench) -> None:
