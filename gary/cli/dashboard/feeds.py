@@ -20,6 +20,8 @@ T = TypeVar("T")
 RESPONSE_TIMEOUT_S: Final = 4.0
 PAUSE_S: Final = 0.5
 """The least pause between two requests of a feed. After a slow request, it pauses for as long as that took."""
+PREDICTION_PAUSE_S: Final = 5.0
+"""That pause for a prediction about the whole cluster, which takes requests for each application."""
 IDLE_S: Final = 5.0
 """A feed stops when no page has shown it for this long."""
 STALE_S: Final = 3.0
@@ -84,6 +86,7 @@ class Reading:
 class _Feed:
     wanted_s: float
     reading: Reading = Reading()
+    pause_s: float = 0.0
 
 
 class Feeds:
@@ -96,13 +99,16 @@ class Feeds:
         """The last readings of stopped feeds, for a page that is shown again while the cluster does not answer."""
         self._closed = threading.Event()
 
-    def read(self, key: Hashable, fetch: Callable[[], object]) -> Reading:
-        """Return the last result of ``fetch``, and start calling it if the feed ``key`` is new."""
+    def read(self, key: Hashable, fetch: Callable[[], object], pause_s: float = 0.0) -> Reading:
+        """Return the last result of ``fetch``, and start calling it if the feed ``key`` is new.
+
+        ``pause_s`` lengthens the pause after an answer.
+        """
         with self._lock:
             if key not in self._feeds:
                 if len(self._feeds) >= FEEDS_MAX:
                     return Reading(error="too many pages are open; close some")
-                self._feeds[key] = _Feed(time.monotonic(), self._stopped.pop(key, Reading()))
+                self._feeds[key] = _Feed(time.monotonic(), self._stopped.pop(key, Reading()), pause_s)
                 threading.Thread(target=self._run, args=(key, self._feeds[key], fetch), daemon=True).start()
             self._feeds[key].wanted_s = time.monotonic()
             return self._feeds[key].reading
@@ -135,5 +141,5 @@ class Feeds:
                 feed.reading = Reading(last.value, last.at_s, message)
             return PAUSE_S
         took_s = time.monotonic() - started_s
-        feed.reading = Reading(value, time.time(), due_s=time.monotonic() + 2 * took_s + STALE_S)
-        return max(PAUSE_S, took_s)
+        feed.reading = Reading(value, time.time(), due_s=time.monotonic() + feed.pause_s + 2 * took_s + STALE_S)
+        return max(PAUSE_S, feed.pause_s, took_s)

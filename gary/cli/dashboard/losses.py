@@ -31,7 +31,7 @@ def _each_loss(agent: Client) -> tuple[list[NamedLoss], list[str]]:
 
 
 def losses_page(data: PageData) -> list[Node]:
-    if (found := data.fetch(("what-if",), _each_loss)) is None:
+    if (found := data.predict(("what-if",), _each_loss)) is None:
         return [data.placeholder("what-if")]
     losses, left_out = found
     parts: list[Node] = [note("How many replicas each loss would affect, if it happened now. The worst come first.")]
@@ -57,7 +57,7 @@ def loss_page(data: PageData, kind: str, name: str) -> list[Node]:
         lost = facts.lost_nodes([name], []) if kind == "node" else facts.lost_nodes([], [name])
         return facts.detailed_loss(lost), [*facts.left_out]
 
-    if (found := data.fetch(("what-if", kind, name), predict)) is None:
+    if (found := data.predict(("what-if", kind, name), predict)) is None:
         return [data.placeholder("what-if", kind, name)]
     loss, left_out = found
     rows = [_replica(row) for row in loss["replicas"]]

@@ -51,7 +51,7 @@ def overview_page(data: PageData) -> list[Node]:
     loads = {row["node"]: row for row in stats["hosts"]} if stats else {}
     headings = ("Host", "State", "Zone", "CPU", "Memory", "Disk", "Containers", "If it dies")
     lost, unlisted = lost_hosts(listing), unlisted_lines(listing)
-    outcomes = data.fetch(("outcomes",), lambda agent: worst_outcomes(agent.call, agent.call(ops.PS))) or {}
+    outcomes = data.predict(("outcomes",), lambda agent: worst_outcomes(agent.call, agent.call(ops.PS))) or {}
     rows = [_lost_row(id, names) for id, names in lost.items()]
     rows += [_row(row, outcomes.get(row["name"])) for row in applications]
     empty = note("Nothing is deployed. In a directory with a Compose file, run ", Command("gary deploy"))

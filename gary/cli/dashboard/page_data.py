@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from gary.cli.connection.client import Client
 from gary.cli.dashboard.elements import Element, badge, note, tag
-from gary.cli.dashboard.feeds import Agents, Feeds, Reading
+from gary.cli.dashboard.feeds import PREDICTION_PAUSE_S, Agents, Feeds, Reading
 from gary.protocol import operations as ops
 from gary.protocol.operations import Operation
 
@@ -51,10 +51,14 @@ class PageData:
         """Return the Unix time of an answer."""
         return self.readings[key].at_s
 
-    def fetch(self, key: Hashable, ask: Callable[[Client], T]) -> T | None:
-        reading = self.readings[key] = self._feeds.read(key, lambda: self._agents.read(ask))
+    def fetch(self, key: Hashable, ask: Callable[[Client], T], pause_s: float = 0.0) -> T | None:
+        reading = self.readings[key] = self._feeds.read(key, lambda: self._agents.read(ask), pause_s)
         value: T | None = reading.value
         return value
+
+    def predict(self, key: Hashable, ask: Callable[[Client], T]) -> T | None:
+        """Like ``fetch``, for a prediction that reads every application."""
+        return self.fetch(key, ask, PREDICTION_PAUSE_S)
 
     def call(self, operation: Operation[T], **arguments: object) -> T | None:
         """Return the last answer to an operation. Its key is the name of the operation and its arguments."""

@@ -26,8 +26,8 @@ class SimulatedClient(Client):
 class ImmediateFeeds(feeds.Feeds):
     """Asks at once instead of in a thread."""
 
-    def read(self, key, fetch):
-        feed = self._feeds.setdefault(key, feeds._Feed(0.0))
+    def read(self, key, fetch, pause_s=0.0):
+        feed = self._feeds.setdefault(key, feeds._Feed(0.0, pause_s=pause_s))
         self._refresh(feed, fetch)
         return feed.reading
 

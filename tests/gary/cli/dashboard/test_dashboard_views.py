@@ -2,6 +2,7 @@
 
 import json
 import time
+from collections import Counter
 from types import SimpleNamespace
 
 import pytest
@@ -17,6 +18,7 @@ from gary.model.errors import CommandError, ErrorCode
 from gary.spec import Constraint
 from gary.text.shell_commands import with_invocation
 from tests.benchmarks.measuring import wait_until
+from tests.gary.cli.dashboard.simulated import SimulatedClient
 from tests.gary.cli.nodes.samples import a_node
 from tests.gary.cli.support import a_listing, a_summary
 from tests.simulations.support import app, cluster_of, settled
@@ -40,6 +42,25 @@ def test_a_page_that_is_shown_again_keeps_its_last_view_while_the_cluster_times_
     reading = shown.read("ps", time_out)
     shown.close()
     assert (reading.value, reading.is_stale) == ("whole", True)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("path", [[], ["what-if"], ["what-if", "node", "n0"]])
+def test_an_open_page_does_not_read_every_application_at_each_refresh(monkeypatch, path):
+    monkeypatch.setattr(feeds, "PAUSE_S", 0.001)
+    monkeypatch.setattr(feeds, "IDLE_S", 600.0)
+    monkeypatch.setattr("gary.cli.dashboard.page_data.PREDICTION_PAUSE_S", 600.0)
+    cluster, asked, shown = settled(cluster_of(1, 1), app(1)), Counter(), feeds.Feeds()
+    client = SimulatedClient(cluster, cluster.hosts[0])
+    call = client.call
+    client.call = lambda operation, **arguments: asked.update([operation.name]) or call(operation, **arguments)
+    try:
+        wait_until(lambda: not render(path, feeds.Agents([client]), shown, str)["loading"], 30.0, "the page")
+        before = asked["nodes"]
+        wait_until(lambda: asked["nodes"] > before + 30, 30.0, "more refreshes")
+    finally:
+        shown.close()
+    assert asked["placement"] == 1
 
 
 @pytest.mark.parametrize(("path", "operation"), [(["app", "shop"], "status"), (["what-if"], "placement")])
@@ -83,7 +104,8 @@ def pages(cluster, host):
     data = SimpleNamespace(
         nodes=cluster.answer(host, "nodes")["nodes"],
         call=lambda operation, **given: call(operation, **given) if operation.name in ("ps", "status") else None,
-        fetch=lambda key, ask: ask(SimpleNamespace(call=call)) if key == ("outcomes",) else None,
+        fetch=lambda key, ask: None,
+        predict=lambda key, ask: ask(SimpleNamespace(call=call)),
         placeholder=lambda *key: note(),
         unseen_names=[],
         has_context=False,
