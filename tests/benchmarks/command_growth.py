@@ -1,10 +1,11 @@
 """Shows how the cost of each command grows when one thing in a simulated cluster is ten times as large.
 
-    python -m tests.benchmarks.command_growth [--size NAME] [--only TEXT] [--profile cli|agents]
+    python -m tests.benchmarks.command_growth [--size NAME] [--only TEXT] [--all] [--profile cli|agents]
 
 The real CLI talks to simulated agents, so the times leave out imports, HTTP and the engines. They are CPU times, and
 those of the agents include what they do by themselves until the command ends. A row is shown if its cost at least
-doubles. The hashes are the slow ones of names, which take 10 ms each and are counted instead of timed.
+doubles. The hashes are the slow ones of names, which take 10 ms each and are counted instead of timed. ``waited`` is
+the simulated time. All times are in ms. ``streams`` measures the commands that need a real container.
 """
 
 from __future__ import annotations
@@ -24,20 +25,44 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import asdict, dataclass, replace
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
+from gary.cli.dashboard.feeds import Agents
+from gary.cli.dashboard.pages import render
+from gary.core.access.trust.keys import KeyPair
 from gary.core.commands.status import application_metrics
 from gary.model import identity
 from gary.runtime.base import Volume, VolumeLabels
 from gary.runtime.memory import DEFAULT_CAPACITY
-from gary.spec import Mount, MountType, Origin, Partition, Pin, Service, Spec, Variant, external, to_json
-from simulations.cluster import Cluster
+from gary.spec import (
+    Constraint,
+    Mount,
+    MountType,
+    Origin,
+    Partition,
+    Pin,
+    Replicate,
+    Service,
+    Spec,
+    Variant,
+    external,
+    to_json,
+)
+from simulations.cluster import FORMING_S, Cluster
+from simulations.host import Host
 from tests.benchmarks.agent_inputs import around_inputs
+from tests.gary.cli.dashboard.simulated import ImmediateFeeds, SimulatedClient
 from tests.simulations.simulated_cli import run_gary
 
 METRICS = "GET /metrics"
+PAGE = "dashboard /"
+"""Precedes the path of a page. The row is the cost of one refresh."""
+AFTER = "after "
+"""Precedes the name of a change. The row is the cost of the following 30 s, in which the nodes learn of it."""
+ON_NEW_HOST = ("join", "leave")
 COMMANDS = (
     *("ps", "ps --verbose", "status shop", "status shop --verbose", "status shop --json", "promises shop"),
     *("endpoints shop", "history shop", "logs shop", "events", "events shop", "stats --no-stream"),
@@ -47,9 +72,20 @@ COMMANDS = (
     *("deploy {changed} --service extra", "rollback shop", "rebalance --dry-run", "move shop/db --dry-run"),
     *("restore shop --dry-run", "backup shop", "drill shop", "scale shop extra=2", "restart shop/extra"),
     *("stop shop/extra", "start shop/extra", "deploy {preview}", "remove shop-pr-1 --volumes --yes"),
-    *("drain n1", "undrain n1", "remove shop --volumes --yes"),
+    *(PAGE, f"{PAGE}app/shop", f"{PAGE}what-if", f"{PAGE}what-if/node/n1", "volumes --sizes", "rebalance"),
+    *("secret set spare", "secret set key0", "secret rm spare", "network create proxy", "network rm proxy"),
+    *("notify add --name ops https://receiver.test/", "notify test", "notify remove ops", "https --dry-run"),
+    *("key shop --with-shared", "grant shop {shared} --with-shared", "grant shop {public} --revoke"),
+    *("grant --cluster {key} --role view", "grant 'shop-pr-*' {key}", "grant --everywhere {public} --revoke"),
+    *("move shop/db", "move app1/db", "drill shop --backup"),
+    *("restore shop/db --snapshot {snapshot} --yes", "restore shop --replace --yes", "restore shop --name copy --yes"),
+    *("remove copy", "export-data copy", "remove copy --volumes --yes", "drain n1", "undrain n1"),
+    *(f"{AFTER}nothing", "rotate", f"{AFTER}rotate", "join --token-file {token}", f"{AFTER}join", "leave"),
+    *(f"{AFTER}leave", "promote {held} --dry-run", "promote {held} --force --yes", "expel {lost} --yes"),
+    *(f"{AFTER}expel", "remove shop --volumes --yes"),
 )
 FACTOR = 10
+OTHER_KEY = KeyPair(bytes(32))
 PIN = Pin(Origin.PUBLIC, (Variant("linux/amd64", f"sha256:{'1' * 64}", 1000),), f"sha256:{'1' * 64}")
 REPOSITORY = {"repository": "s3:storage.test/backups", "secret": "backup"}
 PASSWORDS = "RESTIC_PASSWORD=one\nAWS_ACCESS_KEY_ID=key\nAWS_SECRET_ACCESS_KEY=secret"
@@ -115,7 +151,7 @@ class Site:
         self.cluster = cluster = Cluster(0, 1, has_private_networks=True)
         self.costs, self.profiles = Counter[str](), {"cli": cProfile.Profile(), "agents": cProfile.Profile()}
         self.profiled = ""
-        self._files = {name: directory / f"{name}.yaml" for name in ("file", "changed", "preview")}
+        self._files = {name: directory / f"{name}.yaml" for name in ("file", "changed", "preview", "token")}
         self._files["file"].write_text(json.dumps(shop(sizes, "1")))
         self._files["changed"].write_text(json.dumps(shop(sizes, "2")))
         preview = {"services": {"db": {"image": "img", "volumes": ["data:/data"]}}, "volumes": {"data": {}}}
@@ -145,25 +181,69 @@ class Site:
     def run(self, line: str) -> int:
         """Return the command's exit code. No process remembers the hash of a name."""
         cluster, errors = self.cluster, io.StringIO()
+        words, code = shlex.split(line.format_map(self)), 0
+        host = self._new_host if words[0] in ON_NEW_HOST else self.host
         self.costs.clear()
         identity._pseudonym.cache_clear()
-        if line == METRICS:
-            self._in_agents(lambda: application_metrics.gauges(self.host.agent.here))
-            return 0
-        requests = cluster.counters["commands"]
+        requests, began = cluster.counters["commands"], cluster.clock.now
         with (
+            patch("sys.stdin", io.TextIOWrapper(io.BytesIO(b"a new value"))),
             around_inputs(cluster, lambda host, handle: self._in_agents(handle)),
             patch.object(cluster, "run", self._outside_cli(cluster.run)),
             patch.object(cluster, "post", self._outside_cli(cluster.post)),
             patch.object(ThreadPoolExecutor, "submit", _at_once),
             self._timing("cli"),
         ):
-            code, _ = run_gary(cluster, self.host, *shlex.split(line.format(**self._files)), errors=errors)
+            if line == METRICS:
+                self._outside_cli(self._in_agents)(lambda: application_metrics.gauges(host.agent.here))
+            elif line.startswith(AFTER):
+                cluster.run(30.0)
+            elif line.startswith(PAGE):
+                path = [part for part in words[1].split("/") if part]
+                render(path, Agents([SimulatedClient(cluster, host)]), ImmediateFeeds(), str)
+            else:
+                code, _ = run_gary(cluster, host, *words, errors=errors)
+        self.costs["waited"] = (cluster.clock.now - began) * 1000
         self.costs["requests"] = cluster.counters["commands"] - requests
         self.costs["hashes"] = identity._pseudonym.cache_info().misses
         if code:
             print(f"gary {line}: exit code {code}: {errors.getvalue()}")
         return code
+
+    def __getitem__(self, name: str) -> object:
+        """Return the value of a placeholder in a command line."""
+        cluster, other = self.cluster, self.cluster.operator(self.host, OTHER_KEY)
+        match name:
+            case "key":
+                return other.credential("shop")
+            case "public":
+                return OTHER_KEY.public.hex()
+            case "shared":
+                return other.shared_credential("shop")
+            case "lost" | "held":
+                return {"lost": self._lost_host.name, "held": "held/db"}[name]
+            case "snapshot":
+                return cluster.answer(self.host, "snapshots", {"app": "shop", "slot": "db/1"})["snapshots"][0]["id"]
+            case "token":
+                self._files[name].write_text(cluster.invite(self.host))
+        return self._files[name]
+
+    @cached_property
+    def _lost_host(self) -> Host:
+        """A host without power. It was the home of ``held/db``, which does not fail over by itself."""
+        cluster, (_, db) = self.cluster, small("held").services
+        db = replace(db, replicate=Replicate(), constraints=(Constraint("node.hostname", False, self.host.name),))
+        assert cluster.deploy(self.host, Spec("held", (db,))).error is None
+        cluster.run(20.0)
+        cluster.kill(lost := cluster.host_of(cluster.answer(self.host, "status", {"app": "held"})["slots"][0]["node"]))
+        cluster.run(30.0)
+        return lost
+
+    @cached_property
+    def _new_host(self) -> Host:
+        self.cluster.start(host := self.cluster.add())
+        self.cluster.run(FORMING_S)
+        return host
 
     def _in_agents(self, work: Callable[[], Any]) -> Any:
         with self._timing("agents"):
@@ -228,8 +308,9 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--size", choices=asdict(Sizes()), action="append", help="enlarge only this (repeatable)")
     parser.add_argument("--only", action="append", help="run only the commands that begin so (repeatable)")
+    parser.add_argument("--all", action="store_true", help="also show the rows that do not grow")
     parser.add_argument("--profile", choices=("cli", "agents"), default="", help="show the functions of this side")
-    options, columns = parser.parse_args(), ("cli", "agents", "requests", "hashes")
+    options, columns = parser.parse_args(), ("cli", "agents", "waited", "requests", "hashes")
     lines = [line for line in COMMANDS if line.startswith(tuple(options.only or [""]))]
     gc.disable()  # A full collection would count for whichever command it interrupts.
     with patch.object(hashlib, "scrypt", _quick_hash):
@@ -238,11 +319,11 @@ def main() -> None:
         for name in options.size or asdict(Sizes()):
             size = getattr(Sizes(), name)
             large = measure(replace(Sizes(), **{name: FACTOR * size}), lines, options.profile)
-            print(f"\n{f'{size} / {FACTOR * size} {name}':<36}", *(f"{each:>13}" for each in columns))
+            print(f"\n{f'{size} / {FACTOR * size} {name}':<46}", *(f"{each:>13}" for each in columns))
             for line in lines:
-                if any(large[line][each] >= 2 * usual[line][each] + 4 for each in columns):
+                if options.all or any(large[line][each] >= 2 * usual[line][each] + 4 for each in columns):
                     cells = (f"{usual[line][each]:.0f} / {large[line][each]:.0f}" for each in columns)
-                    print(f"{line:<36}", *(f"{cell:>13}" for cell in cells), flush=True)
+                    print(f"{line:<46}", *(f"{cell:>13}" for cell in cells), flush=True)
 
 
 if __name__ == "__main__":
