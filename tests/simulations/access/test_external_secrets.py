@@ -243,6 +243,7 @@ def test_a_secret_outlives_holders_that_leave_or_die() -> None:
 def test_an_unused_secret_survives_the_loss_of_any_two_nodes(former_users: tuple[Spec, ...]) -> None:
     cluster = cluster_of(7, 1)
     assert len(put(cluster, b"first")["durable_on"]) == 3
+    cluster.run(2.0)
     for spec in former_users:
         settled(cluster, spec, cluster.hosts[-1])
         assert cluster.run_until(lambda: holders(cluster, DOCUMENT) == holders(cluster, "shop"), 120.0)
