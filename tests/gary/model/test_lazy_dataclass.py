@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, ClassVar
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from gary.model.lazy_dataclass import dataclass
@@ -59,6 +59,8 @@ def behaviour(decorator: Any, given_fields: dict[str, Any], options: dict[str, b
 
 
 @given(FIELDS, OPTIONS, ARGUMENTS, ARGUMENTS)
+@example({"a": {"repr": False}, "b": {"compare": False}}, {"frozen": True, "slots": True}, [0, 0], [0, 1])
+@example({"a": {"hash": False}, "b": {"default_factory": tuple}}, {"frozen": True, "slots": False}, [0], [1])
 def test_a_class_behaves_as_with_the_standard_decorator(
     given_fields: dict[str, Any], options: dict[str, bool], one: list[int], other: list[int]
 ) -> None:
