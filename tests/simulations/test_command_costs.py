@@ -14,7 +14,7 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.tasks import Tasks
 from gary.model import identity
 from gary.protocol import operations as ops
-from gary.spec import File, FileKind, Service, Spec
+from gary.spec import Constraint, File, FileKind, Service, Spec
 from tests.benchmarks.agent_inputs import around_inputs
 from tests.benchmarks.command_growth import labelling_volumes, small
 from tests.simulations.access.test_external_secrets import put, values
@@ -118,3 +118,16 @@ def test_a_deploy_costs_as_much_beside_many_similar_removed_applications_as_besi
             return hashes(plan), len(requests)
 
     assert cost_after_removing(NAMES[:1]) == cost_after_removing(NAMES[1:]) == (1, len(requests))
+
+
+def test_a_drain_does_not_wait_for_the_periodic_comparison_of_documents():
+    """Members acknowledge a change only to its author. A drained node with nothing to move must ask them."""
+    cluster = cluster_of(4, 1)
+    for name in NAMES:
+        services = (Service("web", "img", constraints=(Constraint("node.hostname", True, "n0"),)),)
+        assert cluster.deploy(cluster.hosts[0], Spec(name, services)).error is None
+    cluster.run(3.0)
+    host = max(cluster.hosts[1:], key=lambda each: len(each.agent.here.deployments))
+    began = cluster.clock.now
+    assert cluster.answer(host, "drain")["drained"]
+    assert cluster.clock.now - began < 1.0

@@ -547,7 +547,10 @@ class Deployment:
     # For commands and the node's other components
 
     def when_replicated(self, until_s: float) -> Wait:
-        return self._drains.when_replicated(until_s)
+        wait, now = self._drains.when_replicated(until_s), self._node.clock.now
+        self.sync.ask_for_acknowledgements(now)
+        self.schedule_sync(now)
+        return wait
 
     def removal(self) -> Removal:
         return self._stop_order.progress()

@@ -409,6 +409,12 @@ class DocumentSync:
         """Ask one member for the changes that this node is missing."""
         self._send([self._exchange.probe(peer)], now)
 
+    def ask_for_acknowledgements(self, now: float) -> None:
+        """Members acknowledge a change only to its author. So ask them, unless this node is about to push one."""
+        for peer in () if self._outbox else self.live_peers():
+            if not self.is_stored_by(peer):
+                self.probe(peer, now)
+
     def ask_all(self, now: float) -> None:
         """Ask every member for missing changes, for example because the snapshot in an invitation may be outdated."""
         self.is_synced_with_all, self._synced_by = False, now + BOOT_GRACE_S
