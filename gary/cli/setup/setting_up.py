@@ -274,13 +274,11 @@ class _Setup:
         founder = founder_of([host.facts for host in self._hosts]).agent
         assert founder is not None
         members = [host for host in self._hosts if host.facts.agent and host.facts.agent.cluster == founder.cluster]
-        for host in self.chosen:
-            if plans[host.name].joins:
-                with steps.step(host.name, "joining the cluster"):
-                    invitation: InviteReply = _with_ca_key(members, "invite", "--expires", "10m")
-                    host.shell.gary("join", "--token-file", "-", secret=invitation["token"])
-            if host.facts.lacks_socket_access:
-                host.shell.run("add_the_user_to_the_group", host.facts.user, host.facts.socket_group)
+        join_together([host for host in self.chosen if plans[host.name].joins], members, steps)
+        on_each(
+            [host for host in self.chosen if host.facts.lacks_socket_access],
+            lambda host: host.shell.run("add_the_user_to_the_group", host.facts.user, host.facts.socket_group),
+        )
 
     def retire(self, steps: Steps) -> None:
         """Expel the replaced nodes, through a member that knows their names."""
@@ -303,6 +301,20 @@ class _Setup:
 def _stopped(summary: str, problems: Sequence[str]) -> LongError:
     fix = "Correct that and run the command again, or add --force to continue despite it."
     return LongError(summary, *(f"  {problem}" for problem in problems), f"  {fix}")
+
+
+def join_together(hosts: Sequence[Host], members: Sequence[Host], steps: Steps) -> None:
+    """Join all ``hosts`` at once to the cluster of ``members``, with one invitation."""
+    if not hosts:
+        return
+    with steps.step("all hosts", "creating an invitation"):
+        invitation: InviteReply = _with_ca_key(members, "invite", "--uses", str(len(hosts)), "--expires", "10m")
+
+    def join(host: Host) -> None:
+        with steps.step(host.name, "joining the cluster"):
+            host.shell.gary("join", "--token-file", "-", secret=invitation["token"])
+
+    on_each(hosts, join)
 
 
 def _with_ca_key(members: Sequence[Host], *arguments: str) -> Any:

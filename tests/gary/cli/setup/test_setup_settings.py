@@ -1,15 +1,21 @@
 """What ``gary setup`` says, and what it asks the hosts to do before their agents start."""
 
 import json
+import threading
+from contextlib import ExitStack
+from types import SimpleNamespace
 
 import pytest
 from typer.testing import CliRunner
 
 from gary.cli.app import app
 from gary.cli.setup import session, setting_up
+from gary.cli.setup.progress import Steps
 from gary.config import resolve
 from gary.model.errors import CommandError, ErrorCode
+from gary.protocol import operations as ops
 from tests.gary.cli.setup.test_setup_plan import BARE
+from tests.gary.real_agents import RealAgent
 
 VPN = "udp UNCONN 0 0 0.0.0.0:51820 0.0.0.0:*\nudp UNCONN 0 0 [::]:51821 [::]:*\ntcp LISTEN 0 9 *:51822 *:*"
 
@@ -99,3 +105,24 @@ def test_labels_are_added_to_those_of_a_host_and_one_that_has_them_is_not_change
 def test_an_invalid_label_is_refused_before_any_login(set_up):
     output, calls, _ = set_up("a", "--label", "zone")
     assert ("invalid label 'zone': expected KEY=VALUE" in output, calls) == (True, {})
+
+
+@pytest.mark.long
+def test_new_hosts_join_at_the_same_time_with_one_invitation(tmp_path):
+    commands, together = [], threading.Barrier(2, timeout=30.0)
+
+    def host(agent):
+        def gary(*arguments, secret=""):
+            commands.append(arguments[0])
+            if arguments[0] == "join":
+                together.wait()
+            return json.loads(agent.gary(*arguments, "--json", given=secret).stdout)
+
+        return SimpleNamespace(name=agent.directory.name, shell=SimpleNamespace(gary=gary))
+
+    with ExitStack() as stack:
+        agents = [stack.enter_context(RealAgent(tmp_path / name)) for name in "abc"]
+        member, *new = map(host, agents)
+        setting_up.join_together(new, [member], Steps())
+        agents[0].until(lambda: len(agents[0].client.call(ops.NODES)["nodes"]) == 3, "a host has not joined")
+    assert commands == ["invite", "join", "join"]
