@@ -80,6 +80,7 @@ COMMANDS = (
     *("move shop/db", "move app1/db", "drill shop --backup"),
     *("restore shop/db --snapshot {snapshot} --yes", "restore shop --replace --yes", "restore shop --name copy --yes"),
     *("remove copy", "export-data copy", "remove copy --volumes --yes", "drain n1", "undrain n1"),
+    *("ca export {ca}", "ca import {ca}", "upgrade --finish"),
     *(f"{AFTER}nothing", "rotate", f"{AFTER}rotate", "join --token-file {token}", f"{AFTER}join", "leave"),
     *(f"{AFTER}leave", "promote {held} --dry-run", "promote {held} --force --yes", "expel {lost} --yes"),
     *(f"{AFTER}expel", "remove shop --volumes --yes"),
@@ -151,7 +152,7 @@ class Site:
         self.cluster = cluster = Cluster(0, 1, has_private_networks=True)
         self.costs, self.profiles = Counter[str](), {"cli": cProfile.Profile(), "agents": cProfile.Profile()}
         self.profiled = ""
-        self._files = {name: directory / f"{name}.yaml" for name in ("file", "changed", "preview", "token")}
+        self._files = {name: directory / f"{name}.yaml" for name in ("file", "changed", "preview", "token", "ca")}
         self._files["file"].write_text(json.dumps(shop(sizes, "1")))
         self._files["changed"].write_text(json.dumps(shop(sizes, "2")))
         preview = {"services": {"db": {"image": "img", "volumes": ["data:/data"]}}, "volumes": {"data": {}}}
@@ -187,7 +188,7 @@ class Site:
         identity._pseudonym.cache_clear()
         requests, began = cluster.counters["commands"], cluster.clock.now
         with (
-            patch("sys.stdin", io.TextIOWrapper(io.BytesIO(b"a new value"))),
+            patch("sys.stdin", io.TextIOWrapper(io.BytesIO(b"a new value or a long passphrase"))),
             around_inputs(cluster, lambda host, handle: self._in_agents(handle)),
             patch.object(cluster, "run", self._outside_cli(cluster.run)),
             patch.object(cluster, "post", self._outside_cli(cluster.post)),
