@@ -14,13 +14,12 @@ import pwd
 import re
 import socket
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import fields, replace
+from dataclasses import dataclass, fields, replace
 from ipaddress import IPv4Network, ip_address
 from pathlib import Path
 from typing import Any, cast
 
 from gary.model.errors import ConfigError, ConfigProblem
-from gary.model.lazy_dataclass import dataclass
 from gary.system.default_paths import (
     CONTEXT_VARIABLE,
     HOST_VARIABLE,

@@ -14,6 +14,7 @@ import logging
 import socket
 from collections import Counter
 from collections.abc import Callable
+from dataclasses import dataclass
 from http import HTTPStatus
 from typing import cast
 
@@ -24,7 +25,6 @@ from aiohttp.web_response import Response, StreamResponse, json_response
 from aiohttp.web_server import Server
 
 from gary.model.errors import CommandError, ErrorCode
-from gary.model.lazy_dataclass import dataclass
 
 LINE_SIZE_BYTES_MAX = 8190
 HEADERS_MAX = 64

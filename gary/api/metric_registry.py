@@ -9,8 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator, Mapping
-
-from gary.model.lazy_dataclass import dataclass
+from dataclasses import dataclass
 
 Labels = tuple[tuple[str, str], ...]
 Value = float | Mapping[Labels, float]

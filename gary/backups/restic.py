@@ -14,7 +14,7 @@ import subprocess
 import tempfile
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from datetime import datetime
 from io import BufferedReader
 from pathlib import Path
@@ -22,7 +22,6 @@ from typing import Any, Final, TypeVar
 
 from gary.backups.lock_owners import LockOwners
 from gary.backups.unfinished_repository import DirectoryFiles, clear_for_init, new_hostname
-from gary.model.lazy_dataclass import dataclass
 from gary.spec.repositories import CERTIFICATE, SSH_HOSTS, SSH_KEY, Backend, Repository, ssh_destination
 from gary.text.untrusted_json import parse_json_object
 from gary.volumes import paths

@@ -8,12 +8,11 @@ import re
 import stat
 import tarfile
 from collections.abc import Callable, Generator
-from dataclasses import field
+from dataclasses import dataclass, field
 from datetime import datetime
 from typing import IO, Final
 
 from gary.backups.restic import Restic
-from gary.model.lazy_dataclass import dataclass
 from gary.volumes.errors import DataError
 
 _TYPES: Final = {"file": tarfile.REGTYPE, "dir": tarfile.DIRTYPE, "symlink": tarfile.SYMTYPE, "fifo": tarfile.FIFOTYPE}

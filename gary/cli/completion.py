@@ -1,7 +1,7 @@
 """``gary completion``: tab completion for bash, zsh and fish. The scripts call ``gary complete`` on each Tab."""
 
 from collections.abc import Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from pathlib import Path
 from typing import Annotated, Any
@@ -15,7 +15,6 @@ from gary.cli.options import CHOICE
 from gary.cli.output.slot_labels import SlotLabels
 from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_document, print_stdout
-from gary.model.lazy_dataclass import dataclass
 from gary.protocol import operations as ops
 
 REQUEST_TIMEOUT_S = 3.0

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path, PurePath
 
 from gary.compose import keys, values
@@ -37,7 +37,6 @@ from gary.compose.service import ServiceContext, read_service
 from gary.compose.sources import Source, default_env_files, variables
 from gary.compose.syntax_hints import with_syntax_hints
 from gary.compose.tree import Entry, Node, Table, entries_under, under
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Service, Spec, SpecError, from_json, to_json
 from gary.spec.floating_addresses import address_faults
 from gary.spec.host_data import source_of

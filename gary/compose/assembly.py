@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterable, Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
@@ -21,7 +21,6 @@ from gary.compose.readers import host_path, is_null, items, table, text
 from gary.compose.redaction import Redactor
 from gary.compose.sources import Source, default_env_files, variables
 from gary.compose.tree import Entry, Items, Node, Table, Text, entries_under, extent, parse, under, with_value
-from gary.model.lazy_dataclass import dataclass
 
 _FILES_MAX: Final = 512
 _DEPTH_MAX: Final = 32

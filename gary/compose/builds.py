@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from graphlib import CycleError, TopologicalSorter
 from typing import Final, TypeVar
 
@@ -17,7 +17,6 @@ from gary.compose.secrets_and_configs import Declared, reference
 from gary.compose.service import ServiceContext
 from gary.compose.tree import Entry, Items, Node, Table, Text, under
 from gary.model.identity import normalized_name
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import FileKind, RuntimeName, Service
 from gary.spec.platforms import platform
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from graphlib import CycleError, TopologicalSorter
 from itertools import pairwise
 
@@ -13,7 +13,6 @@ from gary.compose.mounts import table_of
 from gary.compose.readers import is_null, items, one_of, parsed, text
 from gary.compose.tree import Entry, Items, Node, Table, Text, under
 from gary.compose.values import flag
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Condition, Dependency, RestartCondition, RestartPolicy, Service, SpecError, fingerprint
 
 

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from typing import Final, TypeVar
 
 from gary.compose.redaction import Redactor
-from gary.model.lazy_dataclass import dataclass
 from gary.text.shortening import LINE_CHARACTERS_MAX, shortened
 
 _SHORT_LIST_MAX: Final = 10

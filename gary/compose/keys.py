@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import difflib
 from collections.abc import Mapping
+from dataclasses import dataclass
 from typing import Final
 
 from gary.compose.errors import ErrorKind, Problems
 from gary.compose.tree import Entry, Table
-from gary.model.lazy_dataclass import dataclass
 from gary.spec.engine_settings import SETTINGS
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ipaddress
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from itertools import chain, count
 from typing import Any, Final
 
@@ -17,7 +17,6 @@ from gary.compose.readers import is_null, items, pairs, parsed, read_list, table
 from gary.compose.tree import Entry, Items, Node, Table, Text, under
 from gary.compose.values import flag, integer
 from gary.model.identity import normalized_name
-from gary.model.lazy_dataclass import dataclass
 from gary.spec.limits import COUNT_MAX, DEFAULT_NETWORK, HOST_NAME, HOST_NAME_RULE, NAME, NETWORK_MODES
 from gary.spec.model import Alias, EndpointMode, Network, RuntimeName, Service
 from gary.spec.networks import parse_subnet

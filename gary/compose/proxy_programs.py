@@ -8,13 +8,12 @@ from __future__ import annotations
 import posixpath
 import re
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
 from gary.compose.docker_socket import reaches_engine
 from gary.compose.secrets_and_configs import Declarations
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Service
 from gary.spec.routing_labels import PREFIXES
 from gary.text.text_files import TextFileError, read_text

@@ -12,12 +12,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import PurePath
 from typing import Final
-
-from gary.model.lazy_dataclass import dataclass
 
 _TERM: Final = re.compile(r"""'(?:[^'\\\n]|\\.)*'(?!\w)|"(?:[^"\\\n]|\\.)*"(?!\w)|\S*[^\s,:;.]""")
 _OWN_TEXT: Final = re.compile(r": (?:expected|must be) ")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import posixpath
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -15,7 +15,6 @@ from gary.compose.errors import InvalidValue, Place, Problems
 from gary.compose.interpolation import Lookup
 from gary.compose.readers import host_path, is_null, parsed, read_list, table, text
 from gary.compose.tree import Entry, Node, Table, Text, under
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import File, FileKind, Mount
 from gary.spec.external import NAME, NAME_RULE
 from gary.spec.limits import FILE_MODE_MAX, FILE_NAME, FILE_NAME_RULE, OWNER_MAX

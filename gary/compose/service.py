@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path, PurePath
 from typing import Any, Final
@@ -40,7 +40,6 @@ from gary.compose.service_references import volumes_from_mounts, with_network_of
 from gary.compose.swarm_spellings import normalized_deploy
 from gary.compose.tree import Entry, Items, Node, Table, Text
 from gary.model.identity import normalized_name
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import templates
 from gary.spec.at_most_once import as_at_most_once
 from gary.spec.floating_addresses import checked_address

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
 from gary.compose.dotenv import read_dotenv
 from gary.compose.errors import ErrorKind, InvalidValue, Place, Problems
 from gary.compose.interpolation import Lookup
-from gary.model.lazy_dataclass import dataclass
 from gary.spec.limits import SIZE_BYTES_MAX
 from gary.text.text_files import TextFileError, decoded, read_text
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from typing import Any, Final, TypeAlias
 
 import yaml
@@ -18,7 +18,6 @@ import yaml
 from gary.compose.errors import ErrorKind, InvalidValue, Place, Problems, WarnAt
 from gary.compose.interpolation import InterpolationError, Lookup, interpolate
 from gary.compose.redaction import FileValue
-from gary.model.lazy_dataclass import dataclass
 
 NOT_YAML: Final = "invalid YAML"
 

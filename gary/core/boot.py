@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 
 from gary.core.access.trust.keys import SEED_SIZE_BYTES, KeyPair, node_id_of
 from gary.core.access.trust.ledger_entries import expels
@@ -28,7 +28,6 @@ from gary.core.storage.stored_records import (
 from gary.model import formats
 from gary.model.errors import StorageFailed
 from gary.model.identity import NodeId
-from gary.model.lazy_dataclass import dataclass
 from gary.storage.base import DeleteRecord, Need, Stored, Table, Write
 from gossip import Peer
 

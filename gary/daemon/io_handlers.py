@@ -7,6 +7,7 @@ names instead of classes and functions, so that the agent imports neither until 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass
 from functools import cached_property
 from operator import attrgetter
 from pathlib import Path
@@ -21,7 +22,6 @@ from gary.daemon.images.content import HostContent
 from gary.daemon.networks.cluster_sockets import HostSockets
 from gary.daemon.networks.private_networks import HostNetworks
 from gary.daemon.uploads.mounts import Files
-from gary.model.lazy_dataclass import dataclass
 from gary.runtime.base import ContainerRuntime
 
 if TYPE_CHECKING:

@@ -8,9 +8,9 @@ leaves state partly changed.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from enum import StrEnum
 
-from gary.model.lazy_dataclass import dataclass
 from gary.text.shortening import shortened
 
 

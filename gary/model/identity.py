@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable
+from dataclasses import dataclass
 from functools import lru_cache
-
-from gary.model.lazy_dataclass import dataclass
 
 NodeId = str
 """The id of a node: 32 lowercase hex characters."""

@@ -6,11 +6,9 @@ The transfer worker needs these types, and saves 2 MB by not importing ``gary.sp
 from __future__ import annotations
 
 import hashlib
-from dataclasses import field
+from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final
-
-from gary.model.lazy_dataclass import dataclass
 
 UNPINNED: Final = "unpinned"
 """The edition of containers that were created without a pinned image."""

@@ -12,14 +12,12 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import lru_cache
 from importlib.metadata import entry_points
 from ipaddress import IPv4Network
 from typing import Final, Protocol, runtime_checkable
-
-from gary.model.lazy_dataclass import dataclass
 
 ENTRY_POINT_GROUP = "gary.networks"
 KEY_SIZE_BYTES = 32

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network
 from typing import Any, Final
 
-from gary.model.lazy_dataclass import dataclass
 from gary.network.base import NetworkSettings, PrivateNetwork, Taken, Wanted, network_at, router_of
 
 _VETH_PREFIX: Final = "n-"

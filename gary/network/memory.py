@@ -8,11 +8,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from ipaddress import IPv4Address, IPv4Network
 
-from gary.model.lazy_dataclass import dataclass
 from gary.network.base import PATH_MTU_MIN, Client, NetworkFailed, Peer, PrivateNetwork, Taken, Wanted, router_of
 from gary.network.checks import checked
 

@@ -13,13 +13,12 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Mapping, Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from importlib.metadata import entry_points
 from typing import Protocol, runtime_checkable
 
 from gary.model.frozen_text import HEALTH_CHECK_FAILED
-from gary.model.lazy_dataclass import dataclass
 from gary.runtime.errors import UnknownRuntime
 from gary.spec import Mount, MountType, Service
 from gary.volumes.replication.snapshots import ReplicatedMounts

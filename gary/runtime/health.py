@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final
 
-from gary.model.lazy_dataclass import dataclass
 from gary.runtime.base import Health
 from gary.spec import Healthcheck
 

@@ -12,10 +12,9 @@ import asyncio
 import time
 from collections.abc import AsyncGenerator, Callable, Collection, Iterator, Sequence
 from contextlib import aclosing
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from typing import Final
 
-from gary.model.lazy_dataclass import dataclass
 from gary.network.base import default_host_name
 from gary.runtime.base import (
     Capacity,

@@ -7,12 +7,11 @@ programs. ``is_instance`` tells the two cases apart.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import field, fields
+from dataclasses import dataclass, field, fields
 from posixpath import normpath
 from typing import Any, Final
 
 from gary.model.identity import normalized_name
-from gary.model.lazy_dataclass import dataclass
 from gary.runtime.base import volume_name
 from gary.spec import Mount, MountType, Service
 from gary.spec.host_data import host_path_of, written_data

@@ -10,10 +10,10 @@ import shutil
 import signal
 import socket
 from collections.abc import Mapping
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from gary.model.lazy_dataclass import dataclass
 from gary.runtime.base import unread_reason
 from gary.runtime.errors import PortTaken, StartRefused
 from gary.runtime.linux.processes import MARKER

@@ -17,10 +17,10 @@ import logging
 import os
 import shutil
 from collections.abc import Mapping
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from gary.model.lazy_dataclass import dataclass
 from gary.runtime.base import Health, Labels, StartRequest
 from gary.runtime.linux.processes import Identity
 from gary.spec import Service, Spec, SpecError, from_json, from_stored_json, to_json

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import Protocol, runtime_checkable
 
-from gary.model.lazy_dataclass import dataclass
 from gary.runtime.base import VolumeLabels
 from gary.runtime.other_containers import EngineSurvey, LayerFiles
 from gary.spec import Mount, Service

@@ -10,9 +10,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from typing import Final
 
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Service
 
 HIDDEN: Final = "***"

@@ -21,12 +21,11 @@ import secrets
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from typing import Any, Final, Protocol, runtime_checkable
 
 import pytest
 
-from gary.model.lazy_dataclass import dataclass
 from gary.runtime.base import (
     Container,
     ContainerRuntime,

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol, runtime_checkable
 
-from gary.model.lazy_dataclass import dataclass
 from gary.runtime.base import VolumeLabels
 from gary.spec import Mount
 

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from enum import StrEnum
 
-from gary.model.lazy_dataclass import dataclass
 from gary.spec.files import File
 from gary.spec.schedules import UTC_ZONE, TimeZone
 

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Mapping
-from dataclasses import fields, replace
+from dataclasses import dataclass, fields, replace
 from enum import StrEnum
 from typing import Any, Final
 
 from gary.model.image_pins import Pin
-from gary.model.lazy_dataclass import dataclass
 from gary.spec.backups import Backup
 from gary.spec.files import File, FileKind, shown_path
 from gary.spec.fingerprints import fingerprint

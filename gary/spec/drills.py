@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import hashlib
 import re
+from dataclasses import dataclass
 from typing import Final
 
-from gary.model.lazy_dataclass import dataclass
 from gary.spec.host_data import application_directory
 from gary.spec.model import Spec
 

@@ -7,10 +7,10 @@ this table.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final
 
-from gary.model.lazy_dataclass import dataclass
 from gary.spec.limits import BYTES_MAX
 
 

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import hashlib
-from dataclasses import field
+from dataclasses import dataclass, field
 from enum import StrEnum
-
-from gary.model.lazy_dataclass import dataclass
 
 
 @dataclass(frozen=True, slots=True)

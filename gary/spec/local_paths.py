@@ -5,9 +5,9 @@ from __future__ import annotations
 import posixpath
 import re
 from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 from typing import Final
 
-from gary.model.lazy_dataclass import dataclass
 from gary.spec.host_data import host_path_of, is_network_volume, is_system_path, is_within, source_of
 from gary.spec.model import Mount, MountType, Service
 

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
 from gary.model.image_pins import Pin
-from gary.model.lazy_dataclass import dataclass
 from gary.spec.backups import Backup, BackupMethod, Restore
 from gary.spec.files import File, Payload
 from gary.spec.limits import RESILIENCE_DEFAULT

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
 
-from gary.model.lazy_dataclass import dataclass
 from gary.spec.domains import declared_domains
 from gary.spec.limits import DEFAULT_NETWORK
 from gary.spec.model import Network, Service, Spec

@@ -8,10 +8,10 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any, TypeVar
 
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import limits
 from gary.spec.model import SpecError
 

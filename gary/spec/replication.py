@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Final
-
-from gary.model.lazy_dataclass import dataclass
 
 EVERY_S: Final = 60.0
 

@@ -8,11 +8,10 @@ from __future__ import annotations
 
 import posixpath
 import re
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Final
 
-from gary.model.lazy_dataclass import dataclass
 from gary.spec.backups import Backup
 from gary.spec.files import File, FileKind, Payload
 from gary.spec.limits import INLINE_BYTES_MAX

@@ -7,11 +7,10 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_right
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import lru_cache
 from typing import Final
-
-from gary.model.lazy_dataclass import dataclass
 
 CATCH_UP_S: Final = 3600
 """How late a scheduled backup or run may begin. After that it is skipped, or it could begin at any time of day."""

@@ -12,10 +12,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final
 
-from gary.model.lazy_dataclass import dataclass
 from gary.spec.engine_proxies import local_sites
 from gary.spec.floating_addresses import ip_of, placed_together
 from gary.spec.hooks import owner_of

@@ -11,12 +11,11 @@ versions that are too old. ``docs/extending/storage.md`` explains how all other 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Protocol
 
 from gary.model.formats import FIRST, READS
-from gary.model.lazy_dataclass import dataclass
 
 ADVICE = "nothing was changed: install the later version again"
 

@@ -248,17 +248,13 @@ class _SourceLoader(SourceFileLoader):
 
 
 def _trim(definitions: Iterable[object], module: str, scope: str = "") -> None:
-    """Free the docstrings of the classes and functions that ``module`` defines, and the functions' annotations.
+    """Free the annotations of the functions that ``module`` defines, and the docstrings of its classes.
 
     Python 3.14 keeps a second function for each annotated one, which adds a quarter to the memory of Gary's code.
-    The option ``-OO`` would drop the docstrings too, but also the assertions.
     """
     for each in definitions:
         if isinstance(each, FunctionType) and each.__module__ == module:
             each.__annotations__ = None  # type: ignore[assignment]  # An empty dictionary would take memory.
-            code, doc, each.__doc__ = each.__code__, each.__doc__, None
-            if doc and code.co_consts and code.co_consts[0] is doc:
-                each.__code__ = code.replace(co_consts=(None, *code.co_consts[1:]))
         elif isinstance(each, classmethod | staticmethod):
             _trim([each.__func__], module)
         elif isinstance(each, property):

@@ -7,11 +7,9 @@ which node may download which content, and from where. The data itself never pas
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import TYPE_CHECKING
-
-from gary.model.lazy_dataclass import dataclass
 
 if TYPE_CHECKING:
     from gary.model.image_pins import Pin

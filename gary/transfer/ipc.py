@@ -8,11 +8,10 @@ from __future__ import annotations
 
 import pickle
 from collections.abc import Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from gary.model.lazy_dataclass import dataclass
 from gary.transfer.base import CONTAINER_KEY, Content, Source, StreamKind, Ticket
 
 if TYPE_CHECKING:

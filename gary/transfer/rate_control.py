@@ -13,9 +13,8 @@ The target is a quarter of the base, within ``TARGET_S_MIN`` and ``TARGET_S_MAX`
 from __future__ import annotations
 
 import math
+from dataclasses import dataclass
 from typing import Final
-
-from gary.model.lazy_dataclass import dataclass
 
 TARGET_S_MIN: Final = 0.01
 """Below this, a queue cannot be told from a busy host."""

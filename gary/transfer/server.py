@@ -10,8 +10,8 @@ import threading
 import time
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
+from dataclasses import dataclass
 
-from gary.model.lazy_dataclass import dataclass
 from gary.system.syscalls import memfd_create
 from gary.transfer.base import Content, Ticket
 from gary.transfer.containers.session import ContainerSession

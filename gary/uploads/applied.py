@@ -10,9 +10,9 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Collection, Iterable
+from dataclasses import dataclass
 from pathlib import Path
 
-from gary.model.lazy_dataclass import dataclass
 from gary.system.filesystem import closing_descriptor
 
 _NAME = "user.gary.upload"

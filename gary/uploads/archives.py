@@ -13,10 +13,10 @@ import stat
 import tarfile
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, cast
 
-from gary.model.lazy_dataclass import dataclass
 from gary.system.filesystem import closing_descriptor, flush
 from gary.system.syscalls import syncfs
 from gary.uploads.errors import MountError

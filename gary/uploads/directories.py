@@ -5,9 +5,9 @@ from __future__ import annotations
 import hashlib
 import os
 import stat
+from dataclasses import dataclass
 from pathlib import Path
 
-from gary.model.lazy_dataclass import dataclass
 from gary.uploads.errors import MountError
 
 _TMPFS_PATHS = ("/run", "/dev/shm")

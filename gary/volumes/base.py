@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from enum import StrEnum
-
-from gary.model.lazy_dataclass import dataclass
 
 DATA = "data"
 """The entry of a stage that has the copy of a mount."""

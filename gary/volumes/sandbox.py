@@ -18,11 +18,10 @@ import struct
 import subprocess
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import field
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from gary.model.lazy_dataclass import dataclass
 from gary.system.memory_protection import unprotected
 from gary.text.printable import printable
 from gary.volumes.errors import DataError

@@ -18,10 +18,9 @@ import json
 import os
 import stat
 from contextlib import suppress
-from dataclasses import asdict
+from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from gary.model.lazy_dataclass import dataclass
 from gary.volumes import paths
 from gary.volumes.base import DATA, DataKind, DataMount
 from gary.volumes.errors import DataError

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from pathlib import Path
 
-from gary.model.lazy_dataclass import dataclass
 from gary.volumes.errors import DataError
 from gary.volumes.paths import opened
 from gary.volumes.sandbox import Bind, Sandbox

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -20,7 +21,6 @@ from gary.cli.terminal import (
 )
 from gary.core.commands.node_names import counted
 from gary.model.errors import CommandError, ErrorCode
-from gary.model.lazy_dataclass import dataclass
 from gary.protocol import operations as ops
 from gary.text.shell_commands import shell_command
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import asdict, replace
+from dataclasses import asdict, dataclass, replace
 from enum import StrEnum
 from typing import TYPE_CHECKING
 
@@ -17,7 +17,6 @@ from gary.core.client.missing_access import MissingAccess, MissingGrant
 from gary.core.client.shared_access import SharedCredential, read_shared_credential
 from gary.core.commands.node_names import listed
 from gary.model.errors import CommandError, ErrorCode
-from gary.model.lazy_dataclass import dataclass
 from gary.protocol import operations as ops
 from gary.spec.external import PREFIX
 from gary.text.shell_commands import shell_command

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 
 from gary.cli.access.key_file import default_key_file
@@ -11,7 +12,6 @@ from gary.cli.connection.client import Client
 from gary.cli.connection.contexts import load_contexts
 from gary.cli.exit_codes import AgentUnreachable, BadInput
 from gary.cli.terminal import print_stderr
-from gary.model.lazy_dataclass import dataclass
 from gary.protocol import operations as ops
 from gary.system.default_paths import CONTEXT_VARIABLE, HOST_VARIABLE, default_socket
 from gary.text.shell_commands import shell_command

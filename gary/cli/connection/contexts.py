@@ -6,14 +6,13 @@ import json
 import os
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from itertools import count
 from pathlib import Path
 from typing import Final
 
 from gary.cli.exit_codes import BadInput
 from gary.model.errors import CommandError, ErrorCode
-from gary.model.lazy_dataclass import dataclass
 from gary.system.default_paths import user_config_dir
 from gary.text.text_files import TextFileError, is_missing, read_text
 

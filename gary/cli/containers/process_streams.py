@@ -9,7 +9,7 @@ import signal
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import field
+from dataclasses import dataclass, field
 from types import FrameType
 from typing import Final, NoReturn
 
@@ -18,7 +18,6 @@ import typer
 from gary.cli.containers.container_streams import stream_errors
 from gary.cli.exit_codes import BadInput
 from gary.model.errors import CommandError, ErrorCode
-from gary.model.lazy_dataclass import dataclass
 from gary.transfer.containers.channel import DATA_BYTES_MAX, STDERR, STDOUT, Channel
 from gary.transfer.containers.client import Target
 from gary.transfer.errors import PeerFailed, TransferFailed

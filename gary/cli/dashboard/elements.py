@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, TypeAlias
 from urllib.parse import quote
 
 from gary.cli.status.verdict_output import has_caveat, verdict_word
-from gary.model.lazy_dataclass import dataclass
 
 if TYPE_CHECKING:
     from gary.protocol.replies.status import Verdict

@@ -5,12 +5,12 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable, Hashable, Sequence
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from gary.cli.connection.client import MISREADINGS, Client
 from gary.cli.exit_codes import AgentUnreachable
 from gary.model.errors import CommandError, ErrorCode, GaryError
-from gary.model.lazy_dataclass import dataclass
 from gary.protocol import operations as ops
 
 if TYPE_CHECKING:

@@ -7,12 +7,11 @@ replicas are healthy again, because a dead node's events cannot be read.
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Iterator, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from itertools import zip_longest
 from typing import TYPE_CHECKING, Final
 
 from gary.model.identity import Slot
-from gary.model.lazy_dataclass import dataclass
 
 if TYPE_CHECKING:
     from gary.protocol.replies.events import EventRow

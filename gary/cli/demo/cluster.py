@@ -11,14 +11,13 @@ import socket
 import subprocess
 import tempfile
 import time
-from dataclasses import field
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from gary.cli.access.key_file import FILE_NAME
 from gary.cli.connection.client import Client
 from gary.cli.demo.engines import Engine
 from gary.cli.exit_codes import AgentUnreachable, LongError
-from gary.model.lazy_dataclass import dataclass
 from gary.protocol import operations as ops
 from gary.system.python_subprocess import module_command
 

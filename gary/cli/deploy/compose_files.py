@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
 
@@ -19,7 +19,6 @@ from gary.compose import Application, ComposeError, ComposeErrors, Source, read
 from gary.compose.errors import Problems
 from gary.compose.interpolation import Lookup
 from gary.compose.sources import DEFAULT_FILES, default_env_files, default_files, variables
-from gary.model.lazy_dataclass import dataclass
 from gary.protocol import operations as ops
 from gary.spec import Spec, to_json
 from gary.spec.limits import SIZE_BYTES_MAX

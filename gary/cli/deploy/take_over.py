@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from gary.cli.connection.client import Client
@@ -12,7 +13,6 @@ from gary.cli.terminal import confirm, print_stderr, progress_message
 from gary.core.client.local_artifacts import RunningImage
 from gary.core.commands.node_names import counted
 from gary.model.errors import CommandError, ErrorCode, GaryError
-from gary.model.lazy_dataclass import dataclass
 from gary.protocol import operations as ops
 from gary.spec import Spec, to_json
 from gary.text.shell_commands import shell_command

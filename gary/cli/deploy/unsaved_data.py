@@ -8,13 +8,13 @@ from __future__ import annotations
 import posixpath
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from functools import partial
 from itertools import pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from gary.compose import Application
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Mount, MountType, Service
 from gary.spec.files import shown_path
 from gary.spec.host_data import is_within

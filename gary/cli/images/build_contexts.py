@@ -6,6 +6,7 @@ import os
 import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -15,7 +16,6 @@ from gary.cli.terminal import print_stderr
 from gary.cli.uploads.secret_values import value
 from gary.compose import Build, values
 from gary.compose.errors import InvalidValue, Problems
-from gary.model.lazy_dataclass import dataclass
 
 LIMIT_VARIABLE: Final = "GARY_BUILD_CONTEXT_MAX"
 _LIMIT_DEFAULT: Final = "2g"

@@ -7,13 +7,13 @@ from __future__ import annotations
 
 import json
 import re
+from dataclasses import dataclass
 from importlib.resources import files
 from pathlib import Path
 from typing import Final
 
 from gary.cli.exit_codes import BadInput
 from gary.compose import ComposeErrors, load
-from gary.model.lazy_dataclass import dataclass
 from gary.spec.floating_addresses import checked_address, ip_of
 from gary.text.shell_commands import shell_command
 

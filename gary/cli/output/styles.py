@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
 
 from rich.console import Console, ConsoleOptions
 from rich.segment import Segment
@@ -11,7 +12,6 @@ from rich.text import Text
 
 from gary.cli.output.cells import cell
 from gary.cli.output.wrapping import wrapped
-from gary.model.lazy_dataclass import dataclass
 
 GOOD, PENDING, BAD, DIM = "green", "yellow", "red", "dim"
 _STYLES = {

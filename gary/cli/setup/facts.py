@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from gary.cli.application_names import is_application
 from gary.config import DEFAULT_NETWORK_PORT, DEFAULT_PORT
 from gary.core.host.host_policy import Policy
 from gary.model.errors import CommandError, ErrorCode
-from gary.model.lazy_dataclass import dataclass
 from gary.text.host_and_port import split_address
 from gary.text.text_files import TextFileError
 from gary.text.toml_files import parse_toml

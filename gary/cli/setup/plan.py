@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from ipaddress import IPv4Network, IPv6Network
 from pathlib import Path
 from typing import Final
@@ -14,7 +14,6 @@ from gary.config import DEFAULT_NETWORK_PORT
 from gary.core.commands.node_names import listed
 from gary.core.host.host_policy import Policy
 from gary.model.errors import CommandError, ErrorCode
-from gary.model.lazy_dataclass import dataclass
 from gary.model.versions import OLDEST_PEER, UPGRADE_GUIDE, is_too_old, version_numbers
 
 _OLDEST_SYSTEMS: Final = {"debian": (12,), "ubuntu": (22, 4)}

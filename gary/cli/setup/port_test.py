@@ -7,6 +7,7 @@ import json
 import secrets
 import subprocess
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from importlib.resources import files
 from ipaddress import ip_address
 from typing import Any
@@ -17,7 +18,6 @@ from gary.cli.setup.firewall_rules import firewall_rules
 from gary.cli.setup.peer_addresses import VPN_HINT, is_ip
 from gary.cli.setup.session import Host
 from gary.model.errors import CommandError, ErrorCode
-from gary.model.lazy_dataclass import dataclass
 
 
 @dataclass(frozen=True, slots=True)

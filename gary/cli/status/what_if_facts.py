@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Sequence
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
 from gary.cli.application_names import is_application
@@ -16,7 +17,6 @@ from gary.core.client.what_if.protection import lowered_protection
 from gary.core.commands.node_names import counted, find_node, listed
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId
-from gary.model.lazy_dataclass import dataclass
 from gary.model.promotion_hints import promotion_hint
 from gary.protocol import operations as ops
 from gary.text.shell_commands import shell_command

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
 from gary.cli.connection.client import Client
@@ -16,7 +16,6 @@ from gary.cli.uploads.secret_values import with_values
 from gary.cli.uploads.tar_archives import CannotUpload
 from gary.cli.uploads.upload_size_limit import LIMIT_VARIABLE, upload_limit_bytes
 from gary.compose import Application
-from gary.model.lazy_dataclass import dataclass
 from gary.protocol import operations as ops
 from gary.spec import Mount, NewDirectory, Partition, Payload, Service, Spec, sources, to_json
 from gary.spec.caches import as_cache, leaves_anonymous_data

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import posixpath
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 from urllib.parse import unquote_to_bytes
@@ -14,7 +15,6 @@ from gary.cli.exit_codes import AgentUnreachable
 from gary.cli.terminal import print_stderr
 from gary.cli.uploads.relative_mounts import OwnCopy
 from gary.model.errors import CommandError
-from gary.model.lazy_dataclass import dataclass
 from gary.protocol import operations as ops
 from gary.spec.files import shown_path
 from gary.spec.host_data import FILE

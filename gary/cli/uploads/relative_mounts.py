@@ -6,14 +6,13 @@ import math
 import os
 import posixpath
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from gary.cli.output.sizes import format_size
 from gary.cli.terminal import progress_message
 from gary.cli.uploads.payload_spool import PayloadSpool
 from gary.cli.uploads.tar_archives import CannotUpload, Tree, empty_tree, packed, survey
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Mount, MountType, Payload, Service, Spec
 from gary.spec.files import shown_path
 from gary.spec.host_data import UNKNOWN, has_initial_contents, is_within

@@ -11,11 +11,9 @@ import posixpath
 import stat
 import tarfile
 from collections.abc import Container, Iterator, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from pathlib import Path, PurePosixPath
 from typing import Final
-
-from gary.model.lazy_dataclass import dataclass
 
 _CHUNK_BYTES: Final = 1 << 20
 _TYPES: Final = {stat.S_IFREG: tarfile.REGTYPE, stat.S_IFDIR: tarfile.DIRTYPE, stat.S_IFLNK: tarfile.SYMTYPE}

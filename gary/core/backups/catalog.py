@@ -16,14 +16,13 @@ import json
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import asdict, field, replace
+from dataclasses import asdict, dataclass, field, replace
 from enum import StrEnum
 from itertools import groupby, pairwise
 
 from gary import spec as specs
 from gary.core.io.backup_requests import ResticSnapshot
 from gary.model.identity import DeploymentId, Slot
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import BackupPart, PartKind, Retention, Spec, SpecError
 from gary.spec.codec import part_from_json, part_to_json
 from gary.spec.hostnames import is_hostname

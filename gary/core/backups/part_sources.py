@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import Protocol
 
 from gary.core.backups.catalog import complete_backups, decode_manifest, path_of
@@ -12,7 +13,6 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.volumes.mount_places import data_of
 from gary.core.io.backup_requests import Access, ListSnapshots, ReadManifest, RestoreData
 from gary.core.tasks import TaskFailed
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Backup, BackupPart
 
 

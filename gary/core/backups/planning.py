@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 
 from gary.core.backups.coverage import stopped_slots_with_data
 from gary.core.deployments.backups.restores import unfinished
@@ -17,7 +18,6 @@ from gary.core.deployments.volumes.mount_places import data_of
 from gary.core.io.backup_requests import Reading
 from gary.core.tasks import TaskFailed
 from gary.model.identity import NodeId, Slot, rendezvous, service_of
-from gary.model.lazy_dataclass import dataclass
 from gary.model.reasons import ReasonCode
 from gary.spec import Backup, BackupMethod, BackupPart, Mode, PartKind
 from gary.spec.repositories import Repository, repository

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import asdict, field, replace
+from dataclasses import asdict, dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Pin, SpecError, limits, pin_from_json, pin_to_json
 from gary.spec.readers import Record, instance_of, integer, list_of, map_of, matching, text
 from gary.transfer.base import Blob, Content, Image, RegistryCredentials, Ticket

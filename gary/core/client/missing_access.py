@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 
 from gary.model.errors import CommandError, ErrorCode
-from gary.model.lazy_dataclass import dataclass
 
 NODES_NAMED_MAX = 3
 

@@ -8,6 +8,7 @@ verification secret for each name. No node receives the seed, and it is never us
 from __future__ import annotations
 
 import hashlib
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from gary.core.access.trust.credentials import (
@@ -17,7 +18,6 @@ from gary.core.access.trust.credentials import (
     credential,
     read_credential,
 )
-from gary.model.lazy_dataclass import dataclass
 
 if TYPE_CHECKING:
     from gary.core.access.trust.keys import KeyPair

@@ -9,6 +9,7 @@ from __future__ import annotations
 import base64
 import binascii
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
@@ -16,7 +17,6 @@ from gary.core.client.local_agent import LocalAgent, reply_in
 from gary.core.client.missing_access import MissingAccess, MissingGrant
 from gary.model.errors import CommandError, ErrorCode, error_in
 from gary.model.identity import NodeId
-from gary.model.lazy_dataclass import dataclass
 from gary.protocol import operations as ops
 from gary.protocol.operations import Operation, Trait
 from gary.text.shell_commands import shell_command

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from gary.core.commands.node_interface import CommandedNode
@@ -14,7 +15,6 @@ from gary.core.messaging.rpc import Responder
 from gary.core.tasks import Future, TaskFailed
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId
-from gary.model.lazy_dataclass import dataclass
 from gary.protocol.operations import Operation
 
 if TYPE_CHECKING:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Collection, Sequence
-from dataclasses import astuple, field, replace
+from dataclasses import astuple, dataclass, field, replace
 from functools import partial
 from itertools import groupby
 
@@ -20,7 +20,6 @@ from gary.core.io.effects import ReadLogs, StopLogs
 from gary.core.storage import stored_records
 from gary.core.storage.write_queue import WriteQueue
 from gary.model.identity import DeploymentId, Slot
-from gary.model.lazy_dataclass import dataclass
 from gary.runtime.base import Container, ContainerState, LogWindow, health_check_output
 
 LINES_MAX = 100

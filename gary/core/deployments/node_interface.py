@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from enum import Enum, auto
 from ipaddress import IPv4Network
 from typing import Protocol
@@ -35,7 +36,6 @@ from gary.core.storage.enrolment import Enrolment
 from gary.core.volumes.known_directories import KnownDirectories
 from gary.core.volumes.retained_data import RetainedData
 from gary.model.identity import DeploymentId, NodeId, Slot
-from gary.model.lazy_dataclass import dataclass
 from gary.runtime.base import Attachment, Container, StartRequest
 from gary.spec import Service
 from gary.volumes.replication.snapshots import ReplicatedMounts, Store

@@ -8,14 +8,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final
 
 from gary.core.deployments.networks.addresses import networks_of
 from gary.core.drills.own_mounts import OwnMounts
 from gary.core.host.host_policy import host_use
 from gary.model.identity import Slot, index_of, service_of
-from gary.model.lazy_dataclass import dataclass
 from gary.spec.drills import Drill, digest
 from gary.spec.host_data import has_home, host_sources, is_anonymous, source_of, sources, written_data
 from gary.spec.limits import HOST_NAME

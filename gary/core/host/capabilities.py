@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Service
 from gary.spec.floating_addresses import is_in_subnets
 from gary.spec.platforms import platform

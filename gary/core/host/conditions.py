@@ -8,13 +8,12 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable
-from dataclasses import field
+from dataclasses import dataclass, field
 
 from gary.core.clock import Clock
 from gary.core.host.path_reports import NO_REPORT, PathReport
 from gary.model.host_faults import HostFault, Overload
 from gary.model.identity import NodeId
-from gary.model.lazy_dataclass import dataclass
 from gossip.backoff import Backoff
 
 FLAPPING_S = 180.0

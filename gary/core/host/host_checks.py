@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Protocol
 
@@ -22,7 +22,6 @@ from gary.core.io.base import IoRequest
 from gary.core.io.io_requests import IoRequests
 from gary.core.storage.write_queue import WriteQueue
 from gary.model.host_faults import HostFault
-from gary.model.lazy_dataclass import dataclass
 from gary.runtime.base import Container, Health
 from gary.spec import RuntimeName, Service
 

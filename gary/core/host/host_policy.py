@@ -8,11 +8,10 @@ from __future__ import annotations
 
 import posixpath
 from collections.abc import Collection, Iterator
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from gary.core.host.capabilities import GPU_RUNTIMES
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Mount, MountType, Service
 from gary.spec.floating_addresses import needs_local_replica
 from gary.spec.host_data import is_application_path, is_within

@@ -7,11 +7,10 @@ would clearly exhaust this one. Guesses only rank.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from gary.model.identity import NodeId
-from gary.model.lazy_dataclass import dataclass
 
 MIB = 1024 * 1024
 HEADROOM_BYTES = 64 * MIB

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import Any, Final
 
 from gary.model.identity import NodeId
-from gary.model.lazy_dataclass import dataclass
 from gary.network.base import PATH_MTU_MIN
 
 PEERS_MAX: Final = 128

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 
 from gary.core.host.capabilities import Capabilities
 from gary.core.host.host_policy import SERVICES, HostUse, Policy
 from gary.core.host.memory_room import NO_NEED, MemoryNeed, MemoryRoom
 from gary.model.identity import NodeId
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Constraint, RuntimeName
 
 ZONE = "zone"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from itertools import islice
 
 from gary.core.deployments.documents.state import State
@@ -17,7 +17,6 @@ from gary.core.host.capabilities import Capabilities
 from gary.core.images.blobs import blobs_of
 from gary.model.identity import NodeId, rendezvous, service_of
 from gary.model.image_pins import Origin, Pin, Variant
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Service, Spec
 from gary.transfer.base import Blob, Content, Image
 

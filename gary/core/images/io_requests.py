@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 
 from gary.core.io.base import IoRequest
 from gary.core.io.upload_requests import UploadedPath
 from gary.model.identity import DeploymentId
-from gary.model.lazy_dataclass import dataclass
 from gary.runtime.base import StartRequest
 from gary.spec import Mount, Pin, Service
 from gary.transfer.base import Blob, Content, Image, RegistryCredentials, Source, StreamKind, Ticket

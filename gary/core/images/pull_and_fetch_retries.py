@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
-from dataclasses import field
+from dataclasses import dataclass, field
 
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.node_interface import MissingContent
@@ -19,7 +19,6 @@ from gary.core.images.peer_requests import Holding, PeerRequests
 from gary.core.images.source_search import NO_SOURCE, Search
 from gary.model.identity import NodeId
 from gary.model.image_pins import Origin
-from gary.model.lazy_dataclass import dataclass
 from gary.model.reasons import waiting_for
 from gary.transfer.base import Content, Image, Source
 from gossip.backoff import Backoff

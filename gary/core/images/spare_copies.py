@@ -9,6 +9,7 @@ again.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from functools import partial
 
 from gary.core.deployments.deployment import Deployment
@@ -17,7 +18,6 @@ from gary.core.images.node_interface import ContentNode
 from gary.core.images.peer_requests import Holding, Holdings, PeerRequests
 from gary.core.images.pull_and_fetch_retries import BACKOFF
 from gary.model.identity import NodeId
-from gary.model.lazy_dataclass import dataclass
 from gossip.backoff import Backoff
 
 LEAVING_BACKOFF = Backoff(BACKOFF.first_s, 2.0)

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
 
 from gary.core.images.artifacts import contents_of, key_of
 from gary.core.images.io_requests import Find, Presence
 from gary.core.images.node_interface import ContentNode
 from gary.model.identity import DeploymentId
-from gary.model.lazy_dataclass import dataclass
 from gary.transfer.base import Content, Image
 
 STAGED_S = 3600.0

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
 from gary.core.io.io_requests import AddressRequest
-from gary.model.lazy_dataclass import dataclass
 
 
 @dataclass(frozen=True, slots=True)

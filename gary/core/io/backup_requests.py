@@ -6,13 +6,12 @@ Requests belong to a *job*, which ``EndJob`` ends. A job's programs also end wit
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from enum import Enum, auto
 
 from gary.core.io.base import IoRequest
 from gary.core.io.data_requests import DataOwner
 from gary.model.identity import DeploymentId, Slot
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Port
 from gary.spec.repositories import Repository
 from gary.transfer.base import Content

@@ -7,13 +7,12 @@ implemented in ``gary.daemon.access.certificates``.
 
 from __future__ import annotations
 
-from dataclasses import field, fields
+from dataclasses import dataclass, field, fields
 from typing import Any
 
 import msgpack
 
 from gary.core.io.base import IoRequest, T
-from gary.model.lazy_dataclass import dataclass
 
 NUMBER_SIZE_BYTES = 32
 MESSAGE_SIZE_BYTES_MAX = 1 << 20

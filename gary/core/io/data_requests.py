@@ -8,12 +8,12 @@ staging area that no container sees. Every request may be repeated, also after t
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 from enum import Enum, auto
 from typing import NamedTuple
 
 from gary.core.io.base import IoRequest
 from gary.model.identity import DeploymentId, NodeId, Slot
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Service
 from gary.transfer.base import Interruption, Source, Ticket
 from gary.volumes.base import DataMount, FoundData

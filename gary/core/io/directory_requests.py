@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final
 
 from gary.core.io.base import IoRequest
 from gary.model.identity import DeploymentId, NodeId, Slot
-from gary.model.lazy_dataclass import dataclass
 from gary.volumes.base import DataMount
 from gary.volumes.replication.snapshots import Store
 

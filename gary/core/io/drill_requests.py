@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 
 from gary.core.io.base import IoRequest
 from gary.model.identity import DeploymentId
-from gary.model.lazy_dataclass import dataclass
 from gary.spec.drills import Drill
 from gary.volumes.base import DataMount
 from gary.volumes.replication.snapshots import HeldSnapshot

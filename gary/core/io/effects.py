@@ -8,11 +8,10 @@ defined in ``io_requests``.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 
 from gary.core.io.io_requests import RequestIo
 from gary.model.identity import NodeId
-from gary.model.lazy_dataclass import dataclass
 from gary.runtime.base import LogWindow, StartRequest
 from gary.storage.base import Write
 from gossip import CancelTimer, Send, SetTimer

@@ -6,8 +6,9 @@ may fail, with a reason that can be shown to users. The core sends one at a time
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
 from gary.core.io.base import IoRequest
-from gary.model.lazy_dataclass import dataclass
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 
 from gary.core.io.base import IoRequest
 from gary.core.io.io_requests import IoFailure
-from gary.model.lazy_dataclass import dataclass
 
 
 @dataclass(frozen=True, slots=True)

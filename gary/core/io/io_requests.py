@@ -6,11 +6,10 @@ Every request is sent as the effect ``RequestIo``, and its result arrives throug
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from gary.core.io.base import IoRequest, T, T_co
-from gary.model.lazy_dataclass import dataclass
 from gary.network.base import Peer, PrivateNetwork, Taken, Wanted
 from gary.runtime.base import Attachment, Volume
 from gossip.transport import Credentials

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 
 from gary.core.io.io_requests import ProjectRequest
 from gary.core.volumes.path_search import Search
-from gary.model.lazy_dataclass import dataclass
 from gary.runtime.base import VolumeLabels
 from gary.runtime.other_containers import EngineSurvey, LayerFiles
 from gary.spec import Service

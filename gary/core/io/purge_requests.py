@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
 from gary.core.io.base import IoRequest
 from gary.model.identity import DeploymentId
-from gary.model.lazy_dataclass import dataclass
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,10 +6,10 @@ Both issue a ticket for one stream, which ``EndJob`` ends. Their keys are the pa
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 
 from gary.core.io.backup_requests import Access
 from gary.core.io.base import IoRequest
-from gary.model.lazy_dataclass import dataclass
 from gary.transfer.base import Ticket
 from gary.volumes.base import DataMount
 from gary.volumes.replication.snapshots import HeldSnapshot

@@ -7,9 +7,10 @@ repeated, also after the agent or the host has crashed. The core sends one at a 
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
 from gary.core.io.base import IoRequest
 from gary.core.io.data_requests import DataOwner
-from gary.model.lazy_dataclass import dataclass
 from gary.transfer.base import Interruption, Source, Ticket
 from gary.volumes.base import DataMount
 from gary.volumes.replication.snapshots import (

@@ -6,12 +6,11 @@ Files are listed as ``gary.spec.upload_modes`` describes.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final
 
 from gary.core.io.base import IoRequest
 from gary.model.identity import DeploymentId
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Payload
 from gary.volumes.replication.snapshots import Store
 

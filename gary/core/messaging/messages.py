@@ -8,6 +8,7 @@ caller counts and otherwise ignores.
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import lru_cache
 from ipaddress import ip_network
 from typing import Any
@@ -20,7 +21,6 @@ from gary.core.host.memory_room import MemoryRoom
 from gary.core.host.resources import AvailableResources, Requirement
 from gary.model.errors import GaryError
 from gary.model.identity import DeploymentId, NodeId, Slot, is_node_id
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Constraint, RuntimeName
 
 LIST_LENGTH_MAX = 20_000

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from gary.core.clock import Clock, DelayedCall
@@ -20,7 +21,6 @@ from gary.core.host.engines import Engines
 from gary.core.io.io_requests import IoFailure, IoRequests, ServeSockets
 from gary.core.networks.network_cache import NetworkCache, NetworkPart
 from gary.model.identity import DeploymentId, NodeId, service_of
-from gary.model.lazy_dataclass import dataclass
 from gary.model.reasons import waiting_for
 from gary.spec import DEFAULT_NETWORK, Service
 

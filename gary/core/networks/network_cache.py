@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import cached_property
 from ipaddress import IPv4Network
 
@@ -15,7 +15,6 @@ from gary.core.deployments.networks.range_set import RangeSet
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.nodes.cluster import Cluster
 from gary.model.identity import DeploymentId, NodeId
-from gary.model.lazy_dataclass import dataclass
 from gary.network.base import Client, PrivateNetwork
 
 

@@ -7,11 +7,11 @@ therefore choose the same relay, so these functions use only what nodes publish.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from itertools import pairwise
 
 from gary.core.host.path_reports import NO_REPORT, PathReport
 from gary.model.identity import NodeId
-from gary.model.lazy_dataclass import dataclass
 
 Reports = Mapping[NodeId, PathReport]
 """The reports of the nodes whose hosts are up. Empty reports may be omitted."""

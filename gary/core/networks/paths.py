@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import lru_cache
 from ipaddress import IPv4Address
 from typing import Final
@@ -31,7 +31,6 @@ from gary.core.networks.silent_peers import SilentPeers
 from gary.core.nodes.cluster import Cluster
 from gary.model.host_faults import HostFault
 from gary.model.identity import NodeId
-from gary.model.lazy_dataclass import dataclass
 from gossip.backoff import Backoff
 
 RECOVERY: Final = Backoff(5.0, 80.0)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from ipaddress import IPv4Network
 
 from gary.core.access.trust.state import TrustState
@@ -22,7 +22,6 @@ from gary.core.nodes.reservations import HeldDeployment, Reservations
 from gary.core.volumes.retained_data import RetainedData
 from gary.model import formats
 from gary.model.identity import DeploymentId, NodeId
-from gary.model.lazy_dataclass import dataclass
 from gary.runtime.base import Capacity
 from gary.spec import Service
 from gossip import VERSIONS, Advertisement, VersionRange

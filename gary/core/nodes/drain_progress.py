@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import dataclass
 
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.scheduling.handover import has_replacement
 from gary.model.identity import NodeId, Slot, slot_order
-from gary.model.lazy_dataclass import dataclass
 from gary.model.reasons import ReasonCode
 from gary.runtime.base import ContainerState
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from gary.core.clock import Clock
@@ -17,7 +18,6 @@ from gary.core.tasks import Future, Tasks
 from gary.core.volumes.path_search import salted_hash, trail
 from gary.model.errors import CommandError
 from gary.model.identity import NodeId
-from gary.model.lazy_dataclass import dataclass
 from gary.protocol import operations as ops
 from gary.spec.host_needs import NEEDS_MAX, Need, NeedKind
 

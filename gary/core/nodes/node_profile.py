@@ -6,7 +6,7 @@ a reservation changes them. Placement gets exact values from offers.
 
 from __future__ import annotations
 
-from dataclasses import fields, replace
+from dataclasses import dataclass, fields, replace
 from functools import cached_property, lru_cache
 from operator import attrgetter
 from typing import Any, Final
@@ -20,7 +20,6 @@ from gary.core.messaging.messages import decode_resources, encode_resources
 from gary.model import formats
 from gary.model.host_faults import HostFault, Overload
 from gary.model.identity import DeploymentId, NodeId
-from gary.model.lazy_dataclass import dataclass
 
 MEMORY_STEP_BYTES = 256 * 1024 * 1024
 CPU_STEP = 0.5

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import Protocol
 
 from gary.core.deployments.documents.state import State
 from gary.core.host.memory_room import NO_NEED, MemoryNeed, combined
 from gary.core.host.resources import Requirement
 from gary.model.identity import DeploymentId
-from gary.model.lazy_dataclass import dataclass
 
 
 class HeldDeployment(Protocol):

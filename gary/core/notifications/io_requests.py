@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 
 from gary.core.io.io_requests import DiskSpace, NotificationRequest
-from gary.model.lazy_dataclass import dataclass
 
 SEND_TIMEOUT_S = 20.0
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from itertools import islice
 
 from gary.core.access.trust.ledger_entries import Receiver
@@ -35,7 +35,6 @@ from gary.core.storage.stored_records import put_notices, unpack
 from gary.core.tasks import TaskFailed
 from gary.model.errors import CommandError
 from gary.model.identity import DeploymentId, NodeId
-from gary.model.lazy_dataclass import dataclass
 from gary.protocol import operations as ops
 from gossip.backoff import Backoff
 

@@ -11,13 +11,12 @@ import hashlib
 import math
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import NamedTuple
 
 from gary.core.notifications.io_requests import Message
 from gary.model.identity import DeploymentId, NodeId
-from gary.model.lazy_dataclass import dataclass
 from gary.text.printable import printable
 from gossip.backoff import Backoff
 

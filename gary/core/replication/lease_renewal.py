@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 
 from gary.core.deployments.networks.host_networks import attachments
 from gary.core.io.fence_requests import ActivateLease, CloseFence, FenceRequest, PrepareLease, RemoveFence
@@ -22,7 +22,6 @@ from gary.core.replication.failover.protocol import LEASE_S, RENEW_S, Record, gr
 from gary.core.replication.failover.records import Kind, Report
 from gary.core.replication.participant import EARLY_S, Participant
 from gary.model.identity import NodeId, Slot
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Partition
 
 RESEND_S = 0.5

@@ -22,11 +22,11 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
+from dataclasses import dataclass
 from enum import IntEnum, auto
 from typing import TypeVar
 
 from gary.core.replication.failover.protocol import Position
-from gary.model.lazy_dataclass import dataclass
 
 DATA_MISSING = "its replicated data is missing on this host"
 COPYING = "copying the data to its holders"

@@ -7,13 +7,13 @@ record (``recorded_group``), or only the nodes that a group could use (``planned
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
+from dataclasses import dataclass
 from enum import Enum
 from typing import NamedTuple
 
 from gary.core.deployments.scheduling.grades import Fitness, Grade
 from gary.core.replication.failover.protocol import VOTERS_MAX, VOTERS_MIN, Record
 from gary.model.identity import NodeId
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Partition
 
 

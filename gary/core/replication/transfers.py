@@ -13,6 +13,7 @@ attempts without progress, so the home does not replace it because of a bad link
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from gary.core.images.peer_requests import source_in
@@ -23,7 +24,6 @@ from gary.core.replication.participant import Participant
 from gary.core.volumes.moves.node_interface import REQUEST_TIMEOUT_S
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId
-from gary.model.lazy_dataclass import dataclass
 from gary.protocol import operations as ops
 from gary.transfer.base import Interruption, Ticket
 from gary.volumes.replication.snapshots import PulledSnapshot

@@ -51,13 +51,12 @@ with an extra field in ``tls`` it would not start. New data then goes into a new
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
 import msgpack
 
 from gary.model.identity import DeploymentId, NodeId, Slot, is_node_id
-from gary.model.lazy_dataclass import dataclass
 from gary.storage.base import DeleteRecord, PutRecord, Table, Write
 
 _SEED, _EPOCH, _CLUSTER, _SECRET, _IDS, _SETTLED = "seed", "epoch", "cluster", "secret", "ids", "settled"

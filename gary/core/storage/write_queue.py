@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 
 from gary.core.io.effects import Persist
-from gary.model.lazy_dataclass import dataclass
 from gary.storage.base import Write
 
 After = Callable[[float], None]

@@ -10,7 +10,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final
 
 from gary.core.deployments.deployment import Deployment
@@ -40,7 +40,6 @@ from gary.core.deployments.volumes.volume_locations import Location
 from gary.core.volumes.moves.node_interface import MovingNode
 from gary.model.errors import CommandError
 from gary.model.identity import DeploymentId, NodeId, index_of, rendezvous
-from gary.model.lazy_dataclass import dataclass
 from gary.model.problem_codes import ProblemCode
 from gary.model.reasons import ReasonCode, waiting_for
 from gary.protocol import operations as ops

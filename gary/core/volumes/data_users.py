@@ -6,6 +6,7 @@ The question has only salted hashes, and the answer names applications by their 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
@@ -21,7 +22,6 @@ from gary.core.deployments.volumes.data_places import all_copies
 from gary.core.host.resources import AvailableResources
 from gary.core.volumes.path_search import salted_hash, trail
 from gary.model.identity import DeploymentId, NodeId
-from gary.model.lazy_dataclass import dataclass
 from gary.protocol.reading import read
 from gary.spec import SpecError
 

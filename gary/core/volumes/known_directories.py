@@ -7,14 +7,13 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import astuple
+from dataclasses import astuple, dataclass
 from enum import Enum, auto
 from pathlib import PurePosixPath
 
 from gary.core.io.directory_requests import Contents, Directory
 from gary.core.storage.stored_records import put_directories, read_directories
 from gary.model.identity import DeploymentId, Slot
-from gary.model.lazy_dataclass import dataclass
 from gary.storage.base import Write
 from gary.volumes.base import DataKind, DataMount
 

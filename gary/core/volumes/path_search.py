@@ -7,11 +7,11 @@ path and the part of it that exists on the host. It can also confirm a guess.
 from __future__ import annotations
 
 import hashlib
+from dataclasses import dataclass
 from itertools import accumulate
 
 from gary.core.host.host_policy import Policy
 from gary.core.io.base import IoRequest
-from gary.model.lazy_dataclass import dataclass
 
 HIDDEN = "hidden"
 """Returned instead of a content hash if the host cannot tell whether the path exists."""

@@ -8,7 +8,7 @@ import posixpath
 import shutil
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AsyncExitStack
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import partial, wraps
 from pathlib import Path
 from typing import Any, Final, Protocol, TypeVar
@@ -47,7 +47,6 @@ from gary.daemon.io_failures import fails_with
 from gary.daemon.replication.live_host import LiveHost
 from gary.daemon.volumes.data_host import DataHost
 from gary.daemon.volumes.data_locations import DataLocator, slots_of
-from gary.model.lazy_dataclass import dataclass
 from gary.network.base import NetworkFailed
 from gary.runtime.errors import RuntimeFailure
 from gary.spec.repositories import Backend

@@ -14,10 +14,9 @@ import asyncio
 import threading
 import time
 from concurrent.futures import Future
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final
 
-from gary.model.lazy_dataclass import dataclass
 from gary.volumes.errors import DataError
 from gary.volumes.replication import btrfs
 from gary.volumes.replication.store_directory import StoreDirectory

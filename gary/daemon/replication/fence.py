@@ -18,6 +18,7 @@ import secrets
 import socket
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
 from functools import partial
 from ipaddress import AddressValueError, IPv4Address
 from pathlib import Path
@@ -25,7 +26,6 @@ from typing import Final, TypeVar, assert_never
 
 from gary.core.io.fence_requests import ActivateLease, CloseFence, FenceRequest, PrepareLease, RemoveFence
 from gary.daemon.replication.fence_renewals import Ruleset, new_lease, new_timer
-from gary.model.lazy_dataclass import dataclass
 from gary.network.base import NetworkFailed, Taken, network_at
 from gary.network.devices import mac_address, taken
 from gary.network.firewall.firewall_tables import generation

@@ -14,7 +14,7 @@ import logging
 import os
 import time
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from posixpath import normpath
 
@@ -26,7 +26,6 @@ from gary.daemon.volumes.data_host import DataHost
 from gary.daemon.volumes.data_locations import DataLocator, slots_of
 from gary.daemon.volumes.data_staging import COMPOSE_LABEL, Staging, check_destination, earlier_copies, new_stage
 from gary.model.identity import service_of
-from gary.model.lazy_dataclass import dataclass
 from gary.runtime.errors import EngineUnavailable
 from gary.spec import Mount, MountType, Service, sources
 from gary.spec.host_data import host_path_of, source_of

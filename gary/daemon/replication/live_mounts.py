@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Collection
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from posixpath import normpath
 
@@ -19,7 +19,6 @@ from gary.core.io.data_requests import DataOwner
 from gary.daemon.replication.live_import import data_mount_of, origin_of
 from gary.daemon.volumes.data_locations import DataLocator
 from gary.model.identity import is_one_off
-from gary.model.lazy_dataclass import dataclass
 from gary.runtime.base import HELPER_VOLUME_PREFIX, StartRequest, is_helper_volume
 from gary.runtime.docker.container_config import is_anonymous
 from gary.runtime.errors import VolumeMissing

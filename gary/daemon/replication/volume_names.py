@@ -11,7 +11,7 @@ import logging
 import os
 from collections.abc import Callable, Container, Iterable
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
@@ -22,7 +22,6 @@ from gary.daemon.replication.snapshot_host import SnapshotHost
 from gary.daemon.volumes.data_host import DataHost
 from gary.daemon.volumes.data_locations import DataLocator
 from gary.daemon.volumes.data_staging import COMPOSE_LABEL, check_destination
-from gary.model.lazy_dataclass import dataclass
 from gary.runtime import volume_links
 from gary.runtime.base import VolumeLabels
 from gary.runtime.errors import RuntimeFailure

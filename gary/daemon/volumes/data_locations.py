@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import stat
 from collections.abc import Collection, Iterator
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from posixpath import normpath
 
@@ -16,7 +16,6 @@ from gary.core.deployments.volumes.missing_mount_directories import excluded_dir
 from gary.core.host.host_policy import Policy, host_paths
 from gary.core.io.data_requests import DataOwner
 from gary.daemon.access.host_access import check_links, close_applications_directory, volume_objection
-from gary.model.lazy_dataclass import dataclass
 from gary.runtime.base import VolumeLabels, taken_volume_reason, volume_name
 from gary.runtime.docker.container_config import is_anonymous
 from gary.runtime.errors import StartRefused

@@ -15,11 +15,10 @@ import math
 import time
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import closing
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import cache, partial
 from typing import Final
 
-from gary.model.lazy_dataclass import dataclass
 from gary.network.base import PATH_MTU_MIN, NetworkFailed, Wanted
 from gary.network.connections.connection_ends import Ends, Verdict
 from gary.network.connections.conntrack import Connection, mark_ended, open_connections

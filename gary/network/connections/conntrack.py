@@ -11,10 +11,10 @@ import re
 import socket
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
+from dataclasses import dataclass
 from ipaddress import IPv4Address, ip_address
 from typing import Final
 
-from gary.model.lazy_dataclass import dataclass
 from gary.network.floating.host_addresses import Ip
 from gary.network.netfilter import FAMILY, REQUEST_ALL, REQUEST_WITH_ACK, attribute, attributes, request
 

@@ -16,9 +16,9 @@ import logging
 import socket
 import struct
 from collections.abc import Iterable
+from dataclasses import dataclass
 from typing import Final
 
-from gary.model.lazy_dataclass import dataclass
 from gary.network.connections.conntrack import Direction
 from gary.network.floating.host_addresses import Ip
 

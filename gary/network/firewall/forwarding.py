@@ -13,10 +13,10 @@ from __future__ import annotations
 import re
 import shutil
 from collections.abc import Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from gary.model.lazy_dataclass import dataclass
 from gary.network.base import NetworkFailed
 from gary.network.firewall.engine_rules import NFTABLES_BACKEND
 from gary.network.system_tools import missing, run

@@ -14,10 +14,10 @@ import socket
 import struct
 from collections.abc import Callable
 from contextlib import closing
+from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
 from typing import Final
 
-from gary.model.lazy_dataclass import dataclass
 from gary.network.kernel_events import ADDRESSES, LOST, KernelEvents, subscribe
 from gary.network.netfilter import REQUEST_ALL, REQUEST_WITH_ACK, attribute, attributes, request
 

@@ -10,14 +10,13 @@ import json
 import math
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from datetime import datetime
 from enum import Enum, auto
 from posixpath import normpath
 from typing import Any, Final
 
 from gary.model.identity import is_one_off
-from gary.model.lazy_dataclass import dataclass
 from gary.runtime.base import (
     Container,
     ContainerState,

@@ -8,11 +8,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from posixpath import normpath
 from typing import Any, Final
 
-from gary.model.lazy_dataclass import dataclass
 from gary.runtime.base import (
     LABEL_CONFINED,
     ContainerState,

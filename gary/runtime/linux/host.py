@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Set as AbstractSet
+from dataclasses import dataclass
 from pathlib import Path
 
-from gary.model.lazy_dataclass import dataclass
 from gary.runtime.linux.kernel_files import read_kernel_file
 
 _LISTENING = "0A"

@@ -11,10 +11,10 @@ from __future__ import annotations
 import os
 import re
 from contextlib import suppress
+from dataclasses import dataclass
 from itertools import accumulate
 from pathlib import Path
 
-from gary.model.lazy_dataclass import dataclass
 from gary.runtime.linux.kernel_files import read_kernel_file
 
 AVAILABLE_SHARE_MIN = 0.03

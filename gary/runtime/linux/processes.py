@@ -11,10 +11,10 @@ import contextlib
 import os
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from gary.model.lazy_dataclass import dataclass
 from gary.runtime.linux.host import listening_ports, memory_bytes
 from gary.system.syscalls import pidfd_open, spawn_session
 

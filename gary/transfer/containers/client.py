@@ -5,10 +5,10 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from gary.model.lazy_dataclass import dataclass
 from gary.transfer.base import CONTAINER_KEY, Ticket
 from gary.transfer.containers.channel import STDERR, Channel
 from gary.transfer.protocol import begin

@@ -22,11 +22,11 @@ import tarfile
 import zlib
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Any, Final, Protocol, cast
 
 from gary.model.image_pins import Origin, Pin, Variant
-from gary.model.lazy_dataclass import dataclass
 from gary.text.untrusted_json import parse_json_object
 from gary.transfer.images.image_identity import digest_in, is_same_platform, platform_of, source_of, volumes_in
 

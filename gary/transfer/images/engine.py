@@ -8,13 +8,12 @@ import hashlib
 import itertools
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote
 
 from gary.docker_client.client import EngineApi, EngineError, Response, engine_errors, error_message
 from gary.model.image_pins import Pin
-from gary.model.lazy_dataclass import dataclass
 from gary.transfer.base import Image
 from gary.transfer.images import archives, image_identity
 

@@ -10,10 +10,9 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import BinaryIO
 
-from gary.model.lazy_dataclass import dataclass
 from gary.transfer.errors import Damaged, PeerFailed, TransferFailed
 from gary.transfer.images.blob_store import SHA256, Store
 from gary.transfer.images.pieces import Offer

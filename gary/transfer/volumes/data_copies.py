@@ -12,10 +12,9 @@ import threading
 from collections.abc import Callable, Collection, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager, suppress
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import NoReturn
 
-from gary.model.lazy_dataclass import dataclass
 from gary.system.syscalls import syncfs
 from gary.text.printable import printable
 from gary.transfer.errors import ConnectionLost, Interrupted, PeerFailed, TransferFailed

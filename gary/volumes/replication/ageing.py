@@ -18,10 +18,10 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Iterator
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from gary.model.lazy_dataclass import dataclass
 from gary.volumes import paths
 from gary.volumes.replication import btrfs
 from gary.volumes.replication.direct_writers import has_direct_writer

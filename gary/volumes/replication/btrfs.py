@@ -11,10 +11,10 @@ import struct
 import uuid
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from gary.model.lazy_dataclass import dataclass
 from gary.system.syscalls import ioctl
 
 _NONE, _IN, _OUT, _BOTH = range(4)

@@ -14,9 +14,9 @@ overwritten data.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Final, NamedTuple
 
-from gary.model.lazy_dataclass import dataclass
 from gary.volumes.replication.snapshots import IMAGE_BYTES_MIN, LIVE_HEADROOM_BYTES, MIB, ample_bytes
 
 _STEP_BYTES: Final = 256 * MIB

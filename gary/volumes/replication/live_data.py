@@ -15,12 +15,11 @@ from __future__ import annotations
 import json
 import os
 import re
-from dataclasses import asdict
+from dataclasses import asdict, dataclass
 from pathlib import Path
 from posixpath import basename
 from typing import Final
 
-from gary.model.lazy_dataclass import dataclass
 from gary.spec.host_data import is_within
 from gary.volumes import paths
 from gary.volumes.base import DATA, DataKind, DataMount

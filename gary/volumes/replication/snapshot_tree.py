@@ -11,10 +11,10 @@ import stat
 import tarfile
 from collections.abc import Callable, Generator, Mapping
 from contextlib import nullcontext
+from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Final
 
-from gary.model.lazy_dataclass import dataclass
 from gary.volumes.base import DataKind, DataMount
 from gary.volumes.errors import DataError
 from gary.volumes.replication.live_data import LiveData

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
 from gary.model.identity import DeploymentId
-from gary.model.lazy_dataclass import dataclass
 from gary.volumes.base import DataMount
 
 MIB: Final = 2**20

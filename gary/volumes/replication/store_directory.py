@@ -16,11 +16,10 @@ import stat
 import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
-from dataclasses import asdict, fields, replace
+from dataclasses import asdict, dataclass, fields, replace
 from pathlib import Path
 from typing import Final
 
-from gary.model.lazy_dataclass import dataclass
 from gary.system.filesystem import closing_descriptor
 from gary.system.syscalls import exchange
 from gary.text.printable import printable

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ast
 import json
 import os
 import re
@@ -19,7 +18,6 @@ import pytest
 
 from gary.cli.connection.client import UnixConnection
 from gary.protocol import operations as ops
-from gary.system.pinned_code import _TRIMMED
 from tests.gary.real_agents import REPOSITORY, RealAgent
 from tests.inboxes import webhook
 
@@ -208,35 +206,3 @@ def test_annotations_of_functions_are_dropped_in_gary_and_kept_in_an_extension(e
     print(*extension.typed.size.__annotations__, "created" in reading.get_type_hints(DeployReply))
     """
     assert run_pinned(extension, "import extension.typed", after).stdout == "0 0 0\nname return True\n"
-
-
-def test_docstrings_of_functions_are_freed_in_gary_and_kept_in_an_extension(extension: Path) -> None:
-    (extension / "extension/described.py").write_text("def size(): 'Return the size.'")
-    after = """
-    from gary.system.child_processes import connect_to
-    print(connect_to.__doc__, "Return None" in repr(connect_to.__code__.co_consts), connect_to("absent"))
-    print(extension.described.size.__doc__)
-    """
-    assert run_pinned(extension, "import extension.described", after).stdout == "None False None\nReturn the size.\n"
-
-
-def repeating_their_docstring(source: str) -> list[str]:
-    if all(source.count(text) == 1 for text in re.findall(r':\n +"""\s*([^"\n]+)', source)):
-        return []  # This saves parsing most files.
-    functions = (
-        each for each in ast.walk(ast.parse(source)) if isinstance(each, ast.FunctionDef | ast.AsyncFunctionDef)
-    )
-    return [
-        function.name
-        for function in functions
-        if (doc := ast.get_docstring(function, clean=False))
-        and sum(isinstance(each, ast.Constant) and each.value == doc for each in ast.walk(function)) > 1
-    ]
-
-
-@pytest.mark.long
-def test_no_trimmed_function_uses_the_text_of_its_docstring() -> None:
-    """Python would keep both as one constant, so the function would lose that value."""
-    assert repeating_their_docstring('def answer():\n """No."""\n return "No."') == ["answer"]
-    files = [file for name in _TRIMMED for file in Path(find_spec(name).origin).parent.rglob("*.py")]
-    assert [(file, names) for file in files if (names := repeating_their_docstring(file.read_text()))] == []

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import Final
 
 from gary.cli.exit_codes import BadInput
-from gary.model.lazy_dataclass import dataclass
 from gary.system.default_paths import KEY_SOCKET_NAME, ROOT_STATE_DIR, SHARED_SOCKET, SOCKET_NAME, SOCKET_PATH_BYTES_MAX
 
 SCHEME: Final = "ssh://"

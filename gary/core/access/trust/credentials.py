@@ -9,10 +9,10 @@ key can derive the secret, and members reveal it only to that operator.
 from __future__ import annotations
 
 import hashlib
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from gary.model.errors import GaryError
-from gary.model.lazy_dataclass import dataclass
 
 if TYPE_CHECKING:
     from gary.core.access.trust.keys import KeyPair

@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from typing import Any
 
 import msgpack
@@ -32,7 +33,6 @@ from gary.core.access.trust.keys import (
 )
 from gary.model.errors import GaryError
 from gary.model.identity import NodeId, is_node_id
-from gary.model.lazy_dataclass import dataclass
 
 VERSION = 1
 COMMAND_ID_SIZE_BYTES = 16

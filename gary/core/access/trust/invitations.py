@@ -8,12 +8,11 @@ that save a change.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import astuple, replace
+from dataclasses import astuple, dataclass, replace
 
 from gary.core.storage.stored_records import drop_invitation, put_invitation, read_invitations
 from gary.model.errors import GaryError
 from gary.model.identity import NodeId
-from gary.model.lazy_dataclass import dataclass
 from gary.storage.base import Write
 
 OPEN_MAX = 256

@@ -10,7 +10,7 @@ Decoding is strict. Later versions may only add fields.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any
 
 import msgpack
@@ -19,7 +19,6 @@ from gary.core.access.trust.keys import PUBLIC_SIZE_BYTES, BadSeal, KeyPair, is_
 from gary.core.access.trust.ledger_entries import CERTIFICATE_LENGTH_MAX, UNREADABLE, Root
 from gary.model.errors import GaryError
 from gary.model.identity import NodeId
-from gary.model.lazy_dataclass import dataclass
 
 VERSION = 1
 TLS_PUBLIC_SIZE_BYTES_MAX = 512

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any, ClassVar, TypeGuard
 
 import msgpack
@@ -19,7 +19,6 @@ import msgpack
 from gary.core.access.trust.keys import PUBLIC_SIZE_BYTES, SIGNATURE_SIZE_BYTES, KeyPair, is_signed
 from gary.model.errors import GaryError
 from gary.model.identity import NodeId, is_node_id
-from gary.model.lazy_dataclass import dataclass
 from gary.model.roles import Role
 
 ID_SIZE_BYTES = 16

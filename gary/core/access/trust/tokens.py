@@ -10,7 +10,7 @@ from __future__ import annotations
 import base64
 import hashlib
 import zlib
-from dataclasses import astuple, field
+from dataclasses import astuple, dataclass, field
 from typing import Any
 
 import msgpack
@@ -19,7 +19,6 @@ from gary.core.access.trust.ledger_entries import CERTIFICATE_LENGTH_MAX, UNREAD
 from gary.core.io.certificate_requests import NUMBER_SIZE_BYTES
 from gary.model.errors import GaryError
 from gary.model.identity import NodeId, is_node_id
-from gary.model.lazy_dataclass import dataclass
 from gossip.transport import GUEST, Credentials
 
 PREFIX = "gary1."

@@ -6,12 +6,12 @@ The inputs are those of ``what_if``, and its predictions for the replicas.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from enum import StrEnum
 from typing import TYPE_CHECKING
 
 from gary.core.client.what_if.prediction import Prediction, fault_on
 from gary.model.identity import NodeId, rendezvous, service_of
-from gary.model.lazy_dataclass import dataclass
 
 if TYPE_CHECKING:
     from gary.protocol.replies.placement import AddressFacts, PlacementReply

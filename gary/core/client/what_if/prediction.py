@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import lru_cache
 from typing import TYPE_CHECKING
@@ -20,7 +20,6 @@ from gary.core.host.memory_room import EXHAUSTED, NO_NEED, MemoryNeed, MemoryRoo
 from gary.core.host.resources import ZONE, AvailableResources
 from gary.core.replication.prediction import Copy, Fate, GroupFacts, Obstacle, fate_of
 from gary.model.identity import NodeId, Slot, service_of, slot_order
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Partition, Port, Resources, RuntimeName, Service
 
 if TYPE_CHECKING:

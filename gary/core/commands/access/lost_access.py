@@ -7,6 +7,7 @@ item that is sent to another node, and after each input of the agent, which also
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import partial
 from typing import Protocol
 
@@ -16,7 +17,6 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.messaging.rpc import RemoteResponder, Responder
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId
-from gary.model.lazy_dataclass import dataclass
 from gary.model.roles import Role
 
 

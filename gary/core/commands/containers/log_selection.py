@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from math import inf
 from typing import TYPE_CHECKING
 
@@ -12,7 +12,6 @@ from gary.core.commands.slot_names import find_slot
 from gary.core.deployments.deployment import Deployment
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import Slot, index_of, service_of
-from gary.model.lazy_dataclass import dataclass
 from gary.runtime.base import LogWindow, format_timestamp
 
 if TYPE_CHECKING:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 
 from gary.core.commands.command import Command
@@ -20,7 +20,6 @@ from gary.core.deployments.scheduling.placement import is_suitable, supports
 from gary.core.deployments.scheduling.suitability import fault_fitness
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId, rendezvous
-from gary.model.lazy_dataclass import dataclass
 from gary.protocol import operations as ops
 from gary.spec import Network, RuntimeName, Service, SpecError
 from gary.spec.plain_form import plain_service

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import NoReturn
 
 from gary.core.commands.node_interface import CommandedNode
@@ -26,7 +26,6 @@ from gary.core.deployments.volumes.chosen_locations import with_locations
 from gary.core.volumes.data_users import DataUse
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import DeploymentId, Generation, NodeId, next_clock, service_of
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Spec
 from gary.spec.repositories import original_of
 

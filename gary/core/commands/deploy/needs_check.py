@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
@@ -15,7 +15,6 @@ from gary.core.deployments.volumes.home_nodes import home_of, slots_on_same_host
 from gary.core.deployments.volumes.missing_mount_directories import without_used_directories
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import Generation, NodeId, Slot, service_of
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Mode, Service, Spec, has_home
 from gary.spec.host_data import host_path_of, written_data
 from gary.spec.host_needs import Need, NeedKind, address_needs, host_needs, loopback_ports, uses_its_host

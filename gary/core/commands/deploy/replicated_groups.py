@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from itertools import product
 
 from gary.core.commands.node_names import listed
@@ -24,7 +24,6 @@ from gary.core.deployments.volumes.data_places import where
 from gary.core.host.resources import AvailableResources
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import Generation, NodeId, service_of
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Service, Spec
 from gary.spec.host_data import EMPTY, group_name, host_path_of, source_of, written_data
 from gary.spec.replication_faults import replicated_groups as groups_of

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from posixpath import normpath
 from typing import TYPE_CHECKING, NoReturn
 
@@ -20,7 +20,6 @@ from gary.core.deployments.volumes.home_records import assign_first
 from gary.core.deployments.volumes.take_over_records import TakeOver
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import Generation, NodeId, Slot, service_of
-from gary.model.lazy_dataclass import dataclass
 from gary.runtime.base import volume_name
 from gary.runtime.other_containers import LayerFiles, OtherContainer, OtherMount
 from gary.spec import Mode, Mount, MountType, RestartCondition, Service, Spec, has_home

@@ -7,6 +7,7 @@ constraints, or that it would not move because it is global or has data on its h
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 from enum import StrEnum
 
 from gary.core.commands.doctor.facts import CapacityFacts, HostFacts
@@ -14,7 +15,6 @@ from gary.core.commands.doctor.findings import Finding, Severity, format_bytes
 from gary.core.commands.node_names import listed
 from gary.core.deployments.scheduling.placement import DEFAULT_MEMORY_BYTES
 from gary.core.nodes.node_profile import CPU_DIGITS, Amounts
-from gary.model.lazy_dataclass import dataclass
 from gary.text.shell_commands import shell_command
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from ipaddress import IPv4Network
 from typing import TYPE_CHECKING
 
@@ -10,7 +11,6 @@ from gary.core.io.data_requests import Feature
 from gary.core.io.io_requests import DiskFacts
 from gary.core.nodes.node_profile import Amounts
 from gary.model.host_faults import Condition
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Service
 
 if TYPE_CHECKING:

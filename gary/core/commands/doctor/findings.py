@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import dataclass
 from enum import StrEnum
 from typing import TYPE_CHECKING
-
-from gary.model.lazy_dataclass import dataclass
 
 if TYPE_CHECKING:
     from gary.protocol.replies.diagnostics import FindingRow

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from gary.core.backups.job import Job
@@ -15,7 +16,6 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.io.backup_requests import RunCheck
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import service_of
-from gary.model.lazy_dataclass import dataclass
 from gary.protocol import operations as ops
 from gary.spec import Spec
 

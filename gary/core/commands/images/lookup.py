@@ -6,7 +6,7 @@ Each name is looked up once for all the services that use it.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from gary.core.commands.images.tags import (
@@ -22,7 +22,6 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.images.io_requests import InspectImage, Pull, QueryRegistry
 from gary.core.io.io_requests import IoFailure
 from gary.model.identity import DeploymentId, NodeId
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Pin
 from gary.transfer.base import Image, RegistryCredentials
 

@@ -15,7 +15,7 @@ is not pinned to a digest, because hosts that are not members cannot be queried 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from enum import Enum, auto
 
 from gary.core.host.capabilities import Capabilities
@@ -23,7 +23,6 @@ from gary.core.images.artifacts import variant_for
 from gary.core.io.io_requests import IoFailure
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId
-from gary.model.lazy_dataclass import dataclass
 from gary.runtime.errors import RegistryTrouble
 from gary.spec import Origin, Pin, PullPolicy, Service, Variant
 from gary.spec.pinning import is_same_image

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from gary.core.commands.command import Command, Json
@@ -16,7 +16,6 @@ from gary.core.messaging.rpc import WINDOW
 from gary.core.replication.failover.records import encode_record
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import DeploymentId, NodeId, index_of
-from gary.model.lazy_dataclass import dataclass
 from gary.protocol import operations as ops
 from gary.protocol.reading import read_or_none
 from gary.protocol.replies.replication import ExportLeftDataReply, LeftData

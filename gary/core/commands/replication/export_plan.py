@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from dataclasses import dataclass
 
 from gary.core.replication.failover.protocol import Position, Record
 from gary.core.replication.failover.records import decode_position, decode_record, encode_record
 from gary.model.identity import NodeId
-from gary.model.lazy_dataclass import dataclass
 
 
 @dataclass(frozen=True, slots=True)

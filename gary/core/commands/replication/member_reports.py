@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import math
-from dataclasses import asdict, field
+from dataclasses import asdict, dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from gary.core.deployments.documents.promises import PromiseState
@@ -13,7 +13,6 @@ from gary.core.replication.failover.records import LiveStage, decode_position, d
 from gary.core.replication.operations import DATA_MISSING, GroupOperation, Phase
 from gary.core.replication.store.history import kept_snapshots, why_kept
 from gary.model.identity import NodeId, Slot
-from gary.model.lazy_dataclass import dataclass
 from gary.model.reasons import ReasonCode
 from gary.protocol.reading import read
 from gary.spec import sources

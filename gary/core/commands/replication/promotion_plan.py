@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
@@ -15,7 +15,6 @@ from gary.core.deployments.status.memory_waits import lacking_bytes
 from gary.core.deployments.volumes.data_mounts import data_left_behind
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId
-from gary.model.lazy_dataclass import dataclass
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from gary.core.commands.command import Command
@@ -25,7 +26,6 @@ from gary.core.replication.failover.protocol import Record
 from gary.core.replication.fitness import SelfReport, fitness_of
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId, Slot, index_of, service_of
-from gary.model.lazy_dataclass import dataclass
 from gary.protocol import operations as ops
 from gary.spec import sources
 from gary.text.shell_commands import shell_command

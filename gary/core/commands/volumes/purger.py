@@ -13,6 +13,7 @@ exchange nothing about that name with a host that has yet to finish (``Node.awai
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from gary.core.commands.node_interface import CommandedNode
@@ -27,7 +28,6 @@ from gary.core.tasks import Future, TaskFailed, wait_for
 from gary.core.volumes.path_search import salted_hash
 from gary.model.errors import CommandError
 from gary.model.identity import DeploymentId, NodeId
-from gary.model.lazy_dataclass import dataclass
 from gary.protocol import operations as ops
 from gary.runtime.base import volume_names
 from gary.spec.host_data import APPLICATIONS_DIRECTORY, application_directory, is_within, source_of

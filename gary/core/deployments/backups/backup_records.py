@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from gary.core.replication.failover.protocol import Position
 from gary.core.replication.failover.records import decode_position
 from gary.model.identity import NodeId, Slot, is_node_id
-from gary.model.lazy_dataclass import dataclass
 
 REASON_LENGTH_MAX = 1000
 _COPY_ID = re.compile("[0-9a-f]{0,64}")

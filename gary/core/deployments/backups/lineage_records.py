@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
 from gary.model.identity import DeploymentId, NodeId, is_node_id
-from gary.model.lazy_dataclass import dataclass
 
 
 @dataclass(frozen=True, slots=True, order=True)

@@ -9,6 +9,7 @@ if no other replica is serving, because that would only lengthen the outage.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
 
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.state import State
@@ -20,7 +21,6 @@ from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import current_slots, live_members
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.model.identity import DeploymentId, Slot, service_of
-from gary.model.lazy_dataclass import dataclass
 from gary.network.cluster_socket.base import is_sticky
 from gary.runtime.base import Container, ContainerState, Health
 

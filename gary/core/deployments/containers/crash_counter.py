@@ -12,7 +12,7 @@ The first two crashes of a new version are recorded too, so that a later rollbac
 from __future__ import annotations
 
 import math
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from gary.core.deployments.containers.crash_loops import crash_loop_of, promised_fingerprint
 from gary.core.deployments.containers.crash_records import MEMORY_S, CrashLoop
@@ -29,7 +29,6 @@ from gary.core.deployments.scheduling.assignment import live_promises
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.updates.choose_settings import is_job, wanted_fingerprint
 from gary.model.identity import Slot
-from gary.model.lazy_dataclass import dataclass
 
 LOOP_CRASHES = 3
 PROOF_FACTOR = 2

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
 from gary.model.identity import Generation, NodeId, Slot, is_node_id
-from gary.model.lazy_dataclass import dataclass
 
 MEMORY_S = 600
 """A run of this length makes up for all earlier crashes."""

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from enum import IntEnum
 
 from gary.core.deployments.containers.dependencies import has_been_healthy, waiting_reason
@@ -28,7 +28,6 @@ from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.view_cache import cached_per_view
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.model.identity import Generation, Slot, service_of
-from gary.model.lazy_dataclass import dataclass
 from gary.model.reasons import AWAITS_DEPENDENCIES, ReasonCode, awaits_dependencies
 from gary.runtime.base import Container, ContainerState
 from gary.spec import Condition, Dependency, Partition

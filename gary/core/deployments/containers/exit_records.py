@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 from functools import cached_property
 
 from gary.core.deployments.documents.promises import Promise
 from gary.core.deployments.generations.service_versions import ServiceVersions
 from gary.model.identity import NodeId, Slot, service_of
-from gary.model.lazy_dataclass import dataclass
 
 
 @dataclass(frozen=True, slots=True)

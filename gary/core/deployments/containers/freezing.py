@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Collection
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
@@ -28,7 +28,6 @@ from gary.core.deployments.volumes.data_moves import as_paused
 from gary.core.io.fence_requests import FreezeContainer
 from gary.model import frozen_text
 from gary.model.identity import DeploymentId, Slot
-from gary.model.lazy_dataclass import dataclass
 from gary.model.reasons import ReasonCode
 from gary.runtime.base import Container, ContainerState, Health
 from gary.spec import Healthcheck, MountType, Service

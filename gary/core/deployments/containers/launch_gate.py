@@ -5,9 +5,10 @@ Thawing needs none, because a frozen container has never stopped.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
 from gary.core.deployments.containers.launch_facts import LaunchFacts
 from gary.core.deployments.containers.obstacles import Obstacle, ObstacleCode, Purpose, obstacle
-from gary.model.lazy_dataclass import dataclass
 from gary.runtime.base import StartRequest
 
 _UNCHECKED = Obstacle(ObstacleCode.UNCHECKED, "checking its image, files and networks", is_shown=False)

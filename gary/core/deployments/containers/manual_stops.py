@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from gary.core.deployments.backups.restores import RESTORING
 from gary.core.deployments.containers.container_operations import ContainerOperations
@@ -24,7 +24,6 @@ from gary.core.deployments.node_interface import LeaseState, MemberNode
 from gary.core.deployments.scheduling.handover import EXITED
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.model.identity import DeploymentId, Generation, Slot, service_of
-from gary.model.lazy_dataclass import dataclass
 from gary.model.reasons import STOPPED_BY_HAND, ReasonCode
 from gary.runtime.base import Container, ContainerState
 from gary.spec import RestartCondition, Service, fingerprint

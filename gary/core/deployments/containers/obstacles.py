@@ -11,6 +11,7 @@ They read only ``launch_facts``.
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from enum import Enum, Flag, auto
 
 from gary.core.access.trust.hold_texts import ON_HOLD
@@ -19,7 +20,6 @@ from gary.core.deployments.containers.launch_facts import LaunchFacts
 from gary.core.deployments.node_interface import MissingContent
 from gary.core.deployments.volumes.data_moves import awaits_switch
 from gary.core.deployments.volumes.home_nodes import uses_data
-from gary.model.lazy_dataclass import dataclass
 from gary.model.reasons import waiting_for
 
 

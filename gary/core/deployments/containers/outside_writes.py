@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Collection, Sequence
+from dataclasses import dataclass
 from functools import partial
 from posixpath import commonpath, normpath
 
@@ -16,7 +17,6 @@ from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.volumes.data_findings import DataFinding
 from gary.core.io.io_requests import FindOutsideWrites
 from gary.model.identity import DeploymentId, Slot, is_one_off
-from gary.model.lazy_dataclass import dataclass
 from gary.model.problem_codes import ProblemCode
 from gary.runtime.base import Container, ContainerState
 from gary.spec import RuntimeName, Service

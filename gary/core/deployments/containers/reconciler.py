@@ -7,7 +7,7 @@ counters and backoff are in ``restart_backoff``.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from gary.core.deployments.containers.restart_backoff import STEADY_S, RestartState, run_id, settles_at_s
 from gary.core.deployments.documents.fact_values import REASON_LENGTH_MAX
@@ -15,7 +15,6 @@ from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
 from gary.model import frozen_text, reasons
 from gary.model.identity import Slot, service_of
-from gary.model.lazy_dataclass import dataclass
 from gary.model.reasons import ReasonCode
 from gary.runtime.base import Container, ContainerState, Health
 from gary.spec import RestartCondition, RestartPolicy, Service

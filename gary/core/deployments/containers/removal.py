@@ -11,7 +11,7 @@ stop signal, as for any scale-down, and gives it the reason ``STOPPED`` at the e
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import cached_property
 
 from gary.core.deployments.containers.local_slots import LocalSlots
@@ -21,7 +21,6 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.model.identity import DeploymentId, NodeId, Slot, service_of
-from gary.model.lazy_dataclass import dataclass
 from gary.model.reasons import STOPPED, ReasonCode
 from gary.runtime.base import ContainerState
 from gary.spec import Service

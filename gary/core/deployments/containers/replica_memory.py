@@ -8,6 +8,7 @@ So is the new container of a start-first update, while the old one runs.
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.promises import Promise
@@ -23,7 +24,6 @@ from gary.core.deployments.updates.start_first import StartFirst
 from gary.core.host.memory_room import MIB, NO_NEED, MemoryNeed, MemorySample
 from gary.core.io.io_requests import SetOomVictims
 from gary.model.identity import DeploymentId, Slot
-from gary.model.lazy_dataclass import dataclass
 from gary.runtime.base import Container, ContainerState
 
 STEP_BYTES = 16 * MIB

@@ -7,10 +7,9 @@ loop does not make it grow.
 from __future__ import annotations
 
 import math
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from gary.model import frozen_text, reasons
-from gary.model.lazy_dataclass import dataclass
 from gary.runtime.base import Container, ContainerState, Health
 from gary.spec import RestartCondition, RestartPolicy
 from gossip.backoff import Backoff

@@ -60,6 +60,7 @@ and every reader passes them on, even if it does not know the kind:
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
 from operator import itemgetter
 from typing import TypeGuard
 
@@ -67,7 +68,6 @@ import msgpack
 
 from crdt import Replica
 from gary.core.storage.stored_records import unpack_or_none
-from gary.model.lazy_dataclass import dataclass
 
 BREAKS, CALLING, CARRIED, MEMBERS, META, OPERATORS, PROMISES, RELEASES, REMOVED, SPECS, VERDICTS = MAPS = (
     "breaks",

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from collections.abc import Set as AbstractSet
+from dataclasses import dataclass
 
 from crdt import CorruptReplica, Exchange, Outgoing
 from gary.core.deployments.documents.document import Document
@@ -36,7 +37,6 @@ from gary.core.messaging.messages import Acceptance, Acquaintance, Behind, Dismi
 from gary.core.storage.write_queue import After, WriteQueue
 from gary.core.tasks import Future
 from gary.model.identity import DeploymentId, NodeId, Slot
-from gary.model.lazy_dataclass import dataclass
 from gary.storage.base import AppendChanges, PutSnapshot, Write
 
 BOOT_GRACE_S = 3.0

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from enum import StrEnum
 
 from gary.model import roles
 from gary.model.identity import NodeId
-from gary.model.lazy_dataclass import dataclass
 
 
 class MemberRole(StrEnum):

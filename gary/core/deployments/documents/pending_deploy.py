@@ -6,11 +6,12 @@ spec's format before the generation.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
 from gary import spec as specs
 from gary.core.storage import stored_records
 from gary.model import formats
 from gary.model.identity import Generation
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Spec, SpecError
 
 

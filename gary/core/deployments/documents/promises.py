@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from enum import StrEnum
 
 from gary.model.identity import Claim, Generation, NodeId, Slot
-from gary.model.lazy_dataclass import dataclass
 from gary.model.reasons import ReasonCode, code_of
 
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import islice
 from typing import TypeVar, cast
@@ -49,7 +49,6 @@ from gary.core.deployments.volumes.volume_locations import HomeRecord, Location,
 from gary.core.replication.failover.records import GroupEntry
 from gary.model import formats
 from gary.model.identity import Claim, Generation, NodeId, Slot, index_of, service_of, slot_order
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import FailureAction, Mode, Payload, Service, Spec
 from gary.spec.drills import Drill, drill_of
 from gary.spec.floating_addresses import users_by_address

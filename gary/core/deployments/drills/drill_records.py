@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import dataclass
 
 from gary.core.deployments.backups.backup_records import REASON_LENGTH_MAX
 from gary.model.identity import NodeId, is_node_id
-from gary.model.lazy_dataclass import dataclass
 
 
 @dataclass(frozen=True, slots=True, order=True)

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
 from gary.model.identity import Generation
-from gary.model.lazy_dataclass import dataclass
 
 _CLOCK_MAX = 2**62
 

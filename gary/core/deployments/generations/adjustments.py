@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from itertools import groupby
 from typing import Final
 
@@ -19,7 +19,6 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.adjustment_records import Adjustment
 from gary.core.deployments.generations.generation_clocks import WHOLE_SPECS, is_same_version
 from gary.model.identity import Generation
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Service, Spec, SpecError, stops
 from gary.spec.changes import scaled
 from gary.spec.replica_data import divided_data_faults

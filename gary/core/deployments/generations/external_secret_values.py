@@ -9,10 +9,9 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from gary.model.identity import Generation
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import File, Payload, Service, Spec
 from gary.spec.external import external_files, with_external_backup_secret, with_external_files
 from gary.spec.revisions import revised

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 
 from gary.core.deployments.documents.document_entries import COUNT_MAX
 from gary.model.identity import Generation
-from gary.model.lazy_dataclass import dataclass
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,12 +11,12 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from typing import Final
 
 from gary.core.deployments.documents.membership_proofs import digest
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.generation_clocks import SOME_SERVICES
-from gary.model.lazy_dataclass import dataclass
 
 SEED_SIZE_BYTES: Final = 16
 _PREFIX_LENGTH: Final = 8

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Container, Mapping
+from dataclasses import dataclass
 from functools import cached_property
 
 from gary import spec as specs
 from gary.core.deployments.documents.promises import Promise
 from gary.model.identity import Generation, Slot, service_of
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Service, Spec
 from gary.spec.restarts import is_restarted_since
 

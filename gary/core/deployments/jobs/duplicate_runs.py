@@ -7,12 +7,12 @@ whose runs have all ended there.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 from itertools import combinations, product
 from typing import Final
 
 from gary.core.deployments.jobs.run_records import SPANS_KEPT, Run, RunRecord, RunResult, Span
 from gary.model.identity import NodeId
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Service
 from gary.spec.schedules import next_time_s
 

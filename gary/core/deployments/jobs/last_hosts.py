@@ -10,6 +10,7 @@ The last host records who the members are. A side that is cut off invites furthe
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Final
 
 from gary.core.deployments.documents.state import State
@@ -18,7 +19,6 @@ from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.volumes.data_places import is_abandoned
 from gary.core.deployments.volumes.home_nodes import reserved_for, uses_data
 from gary.model.identity import NodeId, Slot
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Mode, Partition, Service
 from gary.spec.at_most_once import is_at_most_once
 

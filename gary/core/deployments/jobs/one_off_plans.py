@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.replication.replicated_groups import group_with
@@ -14,7 +14,6 @@ from gary.core.deployments.volumes.home_nodes import slots_on_same_host
 from gary.core.deployments.volumes.run_volumes import node_with
 from gary.core.deployments.volumes.volume_locations import overlaps
 from gary.model.identity import NodeId, Slot, index_of, service_of, slot_order
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import EndpointMode, Healthcheck, Mode, Partition, Service, Spec, Update, drills, has_home, sources
 from gary.spec.schedules import UTC_ZONE
 from gary.spec.stops import as_started

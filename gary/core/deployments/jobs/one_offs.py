@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Collection, Iterable, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import cached_property
 from itertools import count
@@ -40,7 +40,6 @@ from gary.model.identity import (
     is_one_off,
     service_of,
 )
-from gary.model.lazy_dataclass import dataclass
 from gary.runtime.base import Container, ContainerState, StartRequest
 from gary.spec import EndpointMode, Network, Service
 

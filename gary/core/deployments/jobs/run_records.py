@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any
 
 from gary.model.identity import Generation, NodeId, Slot, is_node_id
-from gary.model.lazy_dataclass import dataclass
 from gary.spec.limits import UNIX_TIME_MAX_S
 
 RUNS_KEPT = 5

@@ -7,6 +7,7 @@ what a node claims.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
 from functools import cached_property
 from ipaddress import IPv4Network
 
@@ -22,7 +23,6 @@ from gary.core.deployments.networks.addresses import (
 )
 from gary.core.deployments.networks.range_set import RangeSet
 from gary.model.identity import NodeId, Slot
-from gary.model.lazy_dataclass import dataclass
 
 
 def is_occupied(network: IPv4Network, occupied: Iterable[IPv4Network]) -> bool:

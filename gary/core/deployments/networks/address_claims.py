@@ -15,7 +15,7 @@ network partition make the same claim.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from ipaddress import IPv4Network
 from itertools import chain, islice
 from types import MappingProxyType
@@ -43,7 +43,6 @@ from gary.core.deployments.networks.virtual_claims import virtual_claims
 from gary.core.deployments.scheduling.assignment import failover_order
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.model.identity import NodeId, Slot, is_one_off, slot_order
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Service
 
 ATTEMPTS_MAX = 8

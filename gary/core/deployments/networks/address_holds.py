@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any
 
 from gary.model.identity import NodeId, is_node_id
-from gary.model.lazy_dataclass import dataclass
 from gary.spec.floating_addresses import checked_address
 
 PROBLEM_LENGTH_MAX = 300

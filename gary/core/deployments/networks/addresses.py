@@ -16,14 +16,13 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import cached_property
 from ipaddress import IPv4Address, IPv4Network
 from typing import Final
 
 from gary.core.deployments.networks.routing import Routing
 from gary.model.identity import DeploymentId, NodeId, Slot
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import DEFAULT_NETWORK, RuntimeName, Service, Spec
 from gary.spec.networks import PRIVATE
 

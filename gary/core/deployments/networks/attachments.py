@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final
 
 from gary.core.deployments.containers.reconciler import Containers, promised_container
@@ -24,7 +24,6 @@ from gary.core.deployments.scheduling.placement import NO_NETWORKS, is_suitable
 from gary.core.deployments.volumes.home_nodes import network_owner
 from gary.core.io.io_requests import IoFailure
 from gary.model.identity import DeploymentId, Slot
-from gary.model.lazy_dataclass import dataclass
 from gary.model.reasons import NO_SUBNET, waiting_for
 from gary.runtime.base import NO_FILES, Attachment, Container, ContainerState, StartRequest
 from gary.spec import DEFAULT_NETWORK, Mode, RestartCondition, RuntimeName, Service, needs_network

@@ -14,7 +14,7 @@ wins, then a name that includes the application, then an alias, then a hostname.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final
 
 from gary.core.deployments.containers.container_names import compose_name, host_name, kept_hostname
@@ -25,7 +25,6 @@ from gary.core.deployments.networks.network_services import Addresses, NetworkSe
 from gary.core.deployments.networks.traffic_targets import is_reachable, is_second_copy
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.model.identity import Slot, index_of
-from gary.model.lazy_dataclass import dataclass
 from gary.network.base import LABEL_LENGTH_MAX
 from gary.spec import Service
 from gary.spec.name_clashes import qualified_name

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
 
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.address_claims import (
@@ -22,7 +23,6 @@ from gary.core.deployments.networks.per_client_dns import ClientNames
 from gary.core.deployments.networks.standings import standings
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.model.identity import DeploymentId, NodeId, Slot
-from gary.model.lazy_dataclass import dataclass
 from gary.network.base import SEARCH_DOMAIN, Client, Ingress, PrivateNetwork, VirtualAddress
 from gary.runtime.base import Attachment
 from gary.spec import DEFAULT_NETWORK, Service

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Collection
+from dataclasses import dataclass
 from functools import partial
 
 from gary.core.deployments.containers.reconciler import by_slot, promised_container
@@ -19,7 +20,6 @@ from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.volumes.data_findings import DataFinding
 from gary.core.io.io_requests import ReconnectContainer
 from gary.model.identity import DeploymentId
-from gary.model.lazy_dataclass import dataclass
 from gary.model.problem_codes import ProblemCode
 from gary.runtime.base import Container, ContainerState
 from gary.spec import RuntimeName, Service

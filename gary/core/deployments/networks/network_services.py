@@ -7,7 +7,7 @@ applications only from the endpoints in the shared network's document.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import cached_property, lru_cache
 
 from gary.core.deployments.backups.restores import refuses_clients
@@ -22,7 +22,6 @@ from gary.core.deployments.scheduling.assignment import current_slots, live_prom
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.view_cache import cached_per_view
 from gary.model.identity import DeploymentId, NodeId, Slot, service_of, slot_order
-from gary.model.lazy_dataclass import dataclass
 from gary.model.reasons import NO_LEASE, ReasonCode
 from gary.spec import DEFAULT_NETWORK, Alias, EndpointMode, Mode, Network, Service
 from gary.spec.domains import PROXY_NETWORK, https_domains

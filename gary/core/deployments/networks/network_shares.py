@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 from functools import cached_property
 
 from gary.core.deployments.documents.state import State
@@ -12,7 +13,6 @@ from gary.core.deployments.networks.addresses import APPLICATION_ID_LENGTH, shar
 from gary.core.deployments.networks.dns_records import domain_of, numbered_name, short_names
 from gary.core.deployments.networks.network_services import Addresses, virtual_addresses
 from gary.model.identity import DeploymentId, NodeId, Slot
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import DEFAULT_NETWORK
 
 

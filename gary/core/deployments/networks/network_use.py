@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from dataclasses import dataclass
 from functools import cached_property
 
 from gary.core.deployments.networks.address_allocation import Allocation
@@ -15,7 +16,6 @@ from gary.core.deployments.networks.addresses import (
     layout_of,
     networks_of,
 )
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Network, Spec
 
 

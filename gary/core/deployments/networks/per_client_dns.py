@@ -10,6 +10,7 @@ They take priority over the records of the container's networks, in this order:
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Final
 
 from gary.core.deployments.containers.container_names import compose_name
@@ -34,7 +35,6 @@ from gary.core.deployments.networks.network_services import (
 from gary.core.deployments.networks.network_shares import Shares
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.model.identity import Slot
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Service
 from gary.spec.name_clashes import qualified_name
 

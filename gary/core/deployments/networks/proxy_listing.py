@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.address_keys import slot_at
@@ -13,7 +13,6 @@ from gary.core.deployments.networks.routing import Routing, routing_of
 from gary.core.deployments.networks.traffic_targets import may_run, reachable
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.model.identity import NodeId, index_of, is_one_off, service_of
-from gary.model.lazy_dataclass import dataclass
 from gary.network.cluster_socket.base import ListedContainer, ListedNetwork, ListedService, Listing
 from gary.spec.domains import PROXY_NETWORK, domains_in, https_names, unavailable_labels
 from gary.spec.routing_labels import Labels, routing_labels

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
+from dataclasses import dataclass
 from ipaddress import IPv4Network
-
-from gary.model.lazy_dataclass import dataclass
 
 _Entry = tuple[int, int, IPv4Network, str | None]
 """A range's first and last address as numbers, the range, and its owner."""

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
+from dataclasses import dataclass
 from typing import Final
 
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Service
 from gary.spec.routing_labels import Labels, routing_labels
 

@@ -10,13 +10,13 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Collection, Mapping
+from dataclasses import dataclass
 
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.volumes.data_mounts import data_left_behind
 from gary.core.deployments.volumes.home_nodes import home_of, slots_on_same_host
 from gary.core.replication.failover.records import GroupEntry
 from gary.model.identity import NodeId, Slot, index_of, service_of, slot_order
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import MountType, Partition, Service, has_home, sources
 from gary.spec.host_data import group_name, source_of, written_data
 from gary.spec.replication import Replicate

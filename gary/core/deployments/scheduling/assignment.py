@@ -16,7 +16,7 @@ generation of an unchanged service, the original's node moves its own promise to
 
 from __future__ import annotations
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from gary.core.deployments.documents.members import MemberRole
 from gary.core.deployments.documents.promises import Promise, PromiseState
@@ -42,7 +42,6 @@ from gary.core.deployments.volumes.home_nodes import (
     slots_on_same_host,
 )
 from gary.model.identity import WITNESS, NodeId, Slot, index_of, rendezvous, service_of, slot_order
-from gary.model.lazy_dataclass import dataclass
 from gary.model.reasons import ReasonCode
 from gary.spec import Mode, is_choosy
 from gary.spec.limits import RESILIENCE_DEFAULT

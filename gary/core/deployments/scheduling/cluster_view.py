@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Protocol
 
 from gary.core.deployments.scheduling.zones import NO_ZONES, Zones
 from gary.model.host_faults import HostFault, Overload
 from gary.model.identity import NodeId
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Service
 
 

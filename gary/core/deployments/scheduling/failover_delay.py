@@ -10,7 +10,7 @@ moment ago, the failover is postponed. Otherwise two members must have found the
 
 from __future__ import annotations
 
-from dataclasses import field, fields
+from dataclasses import dataclass, field, fields
 
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.next_evaluation import WakeUp
@@ -22,7 +22,6 @@ from gary.core.deployments.scheduling.assignment import (
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.messaging.messages import ContactAnswer, ContactQuery
 from gary.model.identity import NodeId
-from gary.model.lazy_dataclass import dataclass
 
 NON_MEMBERS_QUERIED_MAX = 3
 """How many other nodes are queried about an unreachable node if the deployment has no other live member."""

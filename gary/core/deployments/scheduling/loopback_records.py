@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
 from gary.model.identity import NodeId, Slot, is_node_id
-from gary.model.lazy_dataclass import dataclass
 
 _TURN_MAX = 2**56
 _NAME_LENGTH_MAX = 64

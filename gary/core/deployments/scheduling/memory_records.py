@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
 from gary.model.identity import NodeId, Slot, is_node_id
-from gary.model.lazy_dataclass import dataclass
 
 NO_HOST: NodeId = "0" * 32
 """The host in the record of an added replica. Any node that runs the replica replaces that record."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 import random
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from functools import lru_cache, partial
 
 from gary.core.deployments.scheduling.data_affinity import DataAffinity, declares_data
@@ -19,7 +19,6 @@ from gary.core.host.host_policy import ONLY_VOTES, host_use
 from gary.core.host.memory_room import EXHAUSTED, NO_NEED, MemoryNeed, combined, memory_ranks
 from gary.core.host.resources import AvailableResources, Requirement
 from gary.model.identity import DeploymentId, NodeId, Slot, index_of, rendezvous
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Constraint, Mode, RuntimeName, Service
 from gary.spec.floating_addresses import lan_addresses, needs_local_replica
 from gary.spec.platforms import architecture

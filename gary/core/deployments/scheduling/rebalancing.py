@@ -13,7 +13,7 @@ The request to yield expires after 10 s, so an interrupted command leaves no sta
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Protocol
 
 from gary.core.deployments.documents.state import State
@@ -41,7 +41,6 @@ from gary.core.host.resources import AvailableResources
 from gary.core.nodes.cluster import Cluster
 from gary.core.nodes.inventory import Inventory
 from gary.model.identity import NodeId, Slot, service_of
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Service, needs_network
 
 Rooms = Mapping[NodeId, AvailableResources]

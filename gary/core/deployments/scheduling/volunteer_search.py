@@ -22,7 +22,7 @@ import math
 import random
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 
 from gary.core.deployments.containers.kept_containers import keepers
@@ -78,7 +78,6 @@ from gary.core.messaging.messages import Acceptance, CallForVolunteers, ContactA
 from gary.core.nodes.inventory import FRESH_S
 from gary.core.nodes.node_profile import MEMORY_STEP_BYTES
 from gary.model.identity import WITNESS, DeploymentId, Generation, NodeId, Slot, rendezvous, service_of
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Service, needs_network
 from gary.spec.host_needs import Need, NeedKind
 from gossip.backoff import Backoff

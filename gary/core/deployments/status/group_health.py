@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import NamedTuple
 
 from gary.core.deployments.documents.promises import PromiseState
@@ -9,7 +10,6 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.replication.replicated_groups import is_replicating, replicated_groups
 from gary.core.deployments.scheduling.cluster_view import BootEpochs
 from gary.model.identity import NodeId, Slot
-from gary.model.lazy_dataclass import dataclass
 
 
 class Damage(NamedTuple):

@@ -7,6 +7,7 @@ list. ``gary/model/problem_codes.py`` says which kinds make a deployment ``degra
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -43,7 +44,6 @@ from gary.core.host.memory_room import MIB
 from gary.core.host.path_reports import PathReport
 from gary.model.host_faults import Condition, HostFault
 from gary.model.identity import NodeId, Slot, index_of, service_of, slot_order
-from gary.model.lazy_dataclass import dataclass
 from gary.model.problem_codes import CERTIFICATE_CODES, ProblemCode, kind_of
 from gary.model.promotion_hints import promotion_hint
 from gary.model.reasons import ReasonCode, describe

@@ -8,7 +8,7 @@ services wins over one of fewer, and any later deploy wins over all of them (see
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from gary import spec as specs
 from gary.core.deployments.documents.state import State
@@ -18,7 +18,6 @@ from gary.core.deployments.updates.choose_settings import is_job, plan
 from gary.core.deployments.updates.update_records import Rollback
 from gary.core.deployments.updates.update_verdict import failed_updates, is_halted
 from gary.model.identity import Generation
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import FailureAction, Service, Spec, SpecError
 
 

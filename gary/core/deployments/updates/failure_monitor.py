@@ -10,7 +10,7 @@ that container has run well beyond the time at which it crashed.
 from __future__ import annotations
 
 import math
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from gary.core.deployments.containers.crash_counter import PROOF_FACTOR, CrashCounter
 from gary.core.deployments.containers.crash_records import MEMORY_S
@@ -27,7 +27,6 @@ from gary.core.deployments.updates.update_records import UpdateStage, UpdateStat
 from gary.core.deployments.updates.update_verdict import is_rolling, update_status_for, watch_s
 from gary.model import frozen_text
 from gary.model.identity import Generation, Slot
-from gary.model.lazy_dataclass import dataclass
 from gary.model.reasons import ReasonCode
 
 RECOVERY_S = 30.0

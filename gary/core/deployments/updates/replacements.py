@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 
 from gary.core.deployments.containers.launch_facts import FactSource
 from gary.core.deployments.containers.obstacles import Obstacle, ObstacleCode, Purpose, obstacle
@@ -17,7 +18,6 @@ from gary.core.deployments.updates import replica_order
 from gary.core.deployments.updates.choose_settings import wanted_fingerprint
 from gary.core.deployments.updates.failure_monitor import UpdateMonitor
 from gary.model.identity import Slot
-from gary.model.lazy_dataclass import dataclass
 from gary.model.reasons import update_waiting
 from gary.runtime.base import Container, ContainerState
 from gary.spec import RuntimeName, Service

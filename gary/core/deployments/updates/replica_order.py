@@ -12,7 +12,7 @@ is because of a fault of the host, the other slots treat it as unassigned.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from gary.core.deployments.containers.dependencies import blocks_hook
 from gary.core.deployments.documents.promises import Promise, PromiseState
@@ -27,7 +27,6 @@ from gary.core.deployments.updates.update_records import UpdateStage
 from gary.core.deployments.updates.update_verdict import failed_updates, is_halted, is_watched
 from gary.core.host.resources import AvailableResources
 from gary.model.identity import Slot, service_of
-from gary.model.lazy_dataclass import dataclass
 from gary.model.reasons import ReasonCode
 from gary.spec import FailureAction, Service
 

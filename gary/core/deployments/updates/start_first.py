@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
+from dataclasses import dataclass
 
 from gary.core.deployments.containers.connection_draining import may_have_traffic
 from gary.core.deployments.containers.crash_counter import CrashCounter
@@ -31,7 +32,6 @@ from gary.core.deployments.updates.update_verdict import without_early_finish
 from gary.core.host.memory_room import MIB, MemoryNeed
 from gary.core.host.resources import AvailableResources
 from gary.model.identity import Generation, NodeId, Slot, service_of
-from gary.model.lazy_dataclass import dataclass
 from gary.runtime.base import Container, ContainerState
 
 

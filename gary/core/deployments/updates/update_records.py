@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 from enum import StrEnum
 from functools import cached_property
 
 from gary.model.identity import Generation, NodeId, Slot
-from gary.model.lazy_dataclass import dataclass
 
 
 class UpdateStage(StrEnum):

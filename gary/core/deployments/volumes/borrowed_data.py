@@ -12,6 +12,7 @@ back. ``gary.core.volumes.borrowers`` does that.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
 
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.assignment import assignment_of
@@ -20,7 +21,6 @@ from gary.core.deployments.volumes.home_nodes import home_of, slots_on_same_host
 from gary.core.deployments.volumes.mount_places import place_of
 from gary.core.deployments.volumes.volume_locations import Location, since_after
 from gary.model.identity import DeploymentId, NodeId, Slot, index_of, service_of
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Mode, Mount, Service, Spec, has_home, sources
 from gary.spec.host_data import host_path_of, source_of
 

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import dataclass
 from typing import Any
 
 from gary.model.identity import NodeId, Slot
-from gary.model.lazy_dataclass import dataclass
 from gary.model.problem_codes import DOMAIN_CODES, ProblemCode
 
 

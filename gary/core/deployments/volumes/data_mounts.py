@@ -6,12 +6,12 @@ Anonymous volumes are not listed here, because an image can declare them: only t
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
 
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.volumes.home_nodes import home_of, slots_on_same_host
 from gary.core.deployments.volumes.mount_places import place_of
 from gary.model.identity import NodeId, Slot, service_of, slot_order
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Mode, Mount, MountType, Service, sources
 from gary.spec.host_data import host_path_of, is_network_volume, is_within, source_of, written_data
 from gary.volumes.base import DataKind, DataMount

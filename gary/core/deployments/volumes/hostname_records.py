@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Final
 
 from gary.model.identity import NodeId, Slot
-from gary.model.lazy_dataclass import dataclass
 
 ASSUMED: Final = 0
 """The ``turn`` of a hostname that a node has derived from the document. Any other record wins over it."""

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterable
+from dataclasses import dataclass
 from enum import StrEnum
 
 from gary.model.identity import NodeId, Slot, is_node_id
-from gary.model.lazy_dataclass import dataclass
 from gary.volumes.base import DataKind, DataMount, FoundData
 
 ID_SIZE_BYTES = 8

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 from functools import cached_property
 
 from gary import spec as specs
@@ -11,7 +12,6 @@ from gary.core.deployments.generations.service_versions import ServiceVersions
 from gary.core.deployments.volumes.volume_locations import HomeRecord, Location, MoveOrder, VolumeLocations
 from gary.core.replication.failover.records import GroupEntry
 from gary.model.identity import NodeId, Slot, service_of
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Service, Spec, ties
 from gary.spec.caches import has_only_anonymous_data
 from gary.spec.fillers import fillers

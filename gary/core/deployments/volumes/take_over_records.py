@@ -7,10 +7,10 @@ container of the deployment starts anywhere, and only that node takes the listed
 from __future__ import annotations
 
 from collections.abc import Container, Iterable
+from dataclasses import dataclass
 from typing import Any
 
 from gary.model.identity import NodeId, Slot, is_instance, is_node_id
-from gary.model.lazy_dataclass import dataclass
 
 
 @dataclass(frozen=True, slots=True)

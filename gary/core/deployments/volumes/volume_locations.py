@@ -9,10 +9,10 @@ data over outranks the claims that it knows.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
 from typing import Protocol
 
 from gary.model.identity import NodeId, Slot, index_of, service_of
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Service, has_home, sources
 from gary.spec.host_data import is_within
 

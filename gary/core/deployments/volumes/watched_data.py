@@ -6,7 +6,7 @@ A named volume or path belongs to no single slot, so its ``DataMount`` has none 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from posixpath import normpath
 
 from gary.core.deployments.backups.restores import unfinished
@@ -17,7 +17,6 @@ from gary.core.deployments.updates.choose_settings import is_job
 from gary.core.deployments.volumes.data_places import has_any_data, is_abandoned, where
 from gary.core.deployments.volumes.mount_places import place_of
 from gary.model.identity import NodeId, Slot, is_one_off_name, service_of
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Mount, Partition, Service, caches, has_home, sources
 from gary.spec.host_data import has_initial_contents, is_anonymous, is_within, source_of, written_data
 from gary.spec.limits import CREATE_HOST_PATH

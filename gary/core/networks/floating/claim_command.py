@@ -5,13 +5,12 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Callable
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.jobs.one_off_plans import as_one_off
 from gary.core.deployments.jobs.one_offs import OneOff, OneOffPlan, OneOffStage
 from gary.core.volumes.moves.node_interface import MovingNode
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Service
 from gossip.backoff import Backoff
 

@@ -6,13 +6,13 @@ An idle client sends nothing, so the next holder would never learn of it. The li
 from __future__ import annotations
 
 import math
+from dataclasses import dataclass
 from typing import Final
 
 from gary.core.deployments.scheduling.assignment import live_members
 from gary.core.messaging.messages import AddressClients
 from gary.core.volumes.moves.node_interface import MovingNode
 from gary.model.identity import DeploymentId, NodeId
-from gary.model.lazy_dataclass import dataclass
 
 CPU_SHARE: Final = 0.01
 BYTES_PER_S: Final = 20_000

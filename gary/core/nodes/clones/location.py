@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import astuple
+from dataclasses import astuple, dataclass
 from typing import Final
 
 import msgpack
 
 from gary.core.storage.stored_records import unpack_or_none
-from gary.model.lazy_dataclass import dataclass
 from gary.storage.base import PutRecord, Stored, Table, Write
 
 WAITING: Final = "waiting"

@@ -17,11 +17,10 @@ A group without ``partition: failover`` has its home as the only voter, so no ot
 from __future__ import annotations
 
 from collections.abc import Collection
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
 from gary.model.identity import NodeId
-from gary.model.lazy_dataclass import dataclass
 
 RENEW_S: Final = 3.0
 LEASE_S: Final = 15.0

@@ -6,13 +6,12 @@ import hashlib
 import json
 import math
 from collections.abc import Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from enum import IntEnum, StrEnum
 from typing import NamedTuple
 
 from gary.core.replication.failover.protocol import NO_TERM, Election, Position, Record, Term, Voter
 from gary.model.identity import DeploymentId, NodeId, Slot, is_node_id
-from gary.model.lazy_dataclass import dataclass
 from gary.volumes.replication.snapshots import Store, StoredSnapshot
 
 _NUMBER_MAX = 2**62

@@ -8,12 +8,12 @@ node has recovered from its host faults.
 from __future__ import annotations
 
 import math
+from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
 from gary.core.replication.participant import Participant
 from gary.model.identity import NodeId
-from gary.model.lazy_dataclass import dataclass
 from gary.protocol import operations as ops
 from gossip.backoff import Backoff
 

@@ -6,9 +6,10 @@ engine or are frozen, and when a job succeeds.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
 from gary.core.replication.operations import SnapshotHold
 from gary.core.replication.participant import Participant
-from gary.model.lazy_dataclass import dataclass
 
 
 @dataclass(slots=True, kw_only=True, eq=False)

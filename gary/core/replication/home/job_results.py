@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from gary.core.deployments.containers.restart_backoff import run_id
 from gary.core.deployments.documents.promises import PromiseState
@@ -26,7 +26,6 @@ from gary.core.replication.home.home import Home
 from gary.core.replication.participant import Participant
 from gary.core.replication.store.history import before_jobs, is_former
 from gary.model.identity import NodeId, Slot, is_one_off, service_of
-from gary.model.lazy_dataclass import dataclass
 from gary.model.reasons import NOT_COPIED, ReasonCode
 from gary.runtime.base import Container, ContainerState
 

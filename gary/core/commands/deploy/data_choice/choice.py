@@ -7,6 +7,7 @@ that a removed application has in another place there, such as replicated storag
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from typing import NoReturn
 
 from gary.core.commands.deploy.data_choice.copies import Copy, Standing
@@ -17,7 +18,6 @@ from gary.core.deployments.volumes.volume_locations import Location
 from gary.core.volumes.path_search import OTHER
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Mount, MountType
 from gary.spec.host_data import TREE, source_of
 from gary.text.shell_commands import shell_command

@@ -7,7 +7,7 @@ changed it since Gary last used it, and since the deploy that began to use the r
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from enum import Enum, auto
 
 from gary.core.commands.deploy.data_choice.reports import Claim, DataReport, Ordinary, Stored
@@ -15,7 +15,6 @@ from gary.core.deployments.generations.deploy_notices import CLOCK_TOLERANCE_S
 from gary.core.io.project_requests import DataUsage
 from gary.core.replication.failover.records import decode_record
 from gary.model.identity import NodeId
-from gary.model.lazy_dataclass import dataclass
 
 
 class Standing(Enum):

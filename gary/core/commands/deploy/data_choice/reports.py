@@ -6,9 +6,10 @@ is a position in the request's list, and an ``owner`` is the salted hash of a de
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
 from gary.core.io.project_requests import DataUsage
 from gary.core.replication.failover.records import decode_record
-from gary.model.lazy_dataclass import dataclass
 from gary.protocol.reading import read
 
 EncodedRecord = list[object]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
 
 from gary.core.commands.drills.data.measuring import measure_everywhere
 from gary.core.commands.drills.data.sources import DrillSource
@@ -14,7 +15,6 @@ from gary.core.deployments.scheduling.assignment import live_members
 from gary.core.io.drill_requests import InspectDrillDisk
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId, service_of
-from gary.model.lazy_dataclass import dataclass
 from gary.protocol import operations as ops
 from gary.spec import PartKind, Service, Spec
 from gary.text.shell_commands import shell_command

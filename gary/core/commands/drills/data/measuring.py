@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
 from gary.core.backups.job import Job
@@ -16,7 +16,6 @@ from gary.core.deployments.volumes.mount_places import data_of
 from gary.core.replication.operations import SnapshotHold
 from gary.model.errors import CommandError
 from gary.model.identity import Slot, slot_order
-from gary.model.lazy_dataclass import dataclass
 from gary.protocol import operations as ops
 from gary.protocol.reading import read_or_none
 from gary.protocol.replies.drills import MeasureLiveReply

@@ -6,12 +6,11 @@ Isolation renames volumes, paths and some slots, but each mount keeps its target
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 
 from gary.core.deployments.volumes.mount_places import data_of, place_of
 from gary.core.drills.isolation import Isolated
 from gary.model.identity import Slot, service_of
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import BackupPart, PartKind, Service, Spec, has_home
 from gary.spec.host_data import is_within, written_data
 from gary.volumes.base import DataKind, DataMount

@@ -10,7 +10,7 @@ file lists it under ``include_data`` or ``exclude_data``.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from itertools import permutations
 
 from gary.core.commands.node_names import listed
@@ -19,7 +19,6 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.volumes.data_mounts import is_replicated_path, uncopied_data
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import service_of
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Mode, Mount, MountType, Partition, Replicate, RuntimeName, Service, Spec, sources
 from gary.spec.caches import as_cache, is_cache
 from gary.spec.host_data import host_path_of, is_among_system_files, is_system_path, is_within, source_of, written_data

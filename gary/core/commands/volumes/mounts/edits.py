@@ -7,7 +7,7 @@ service's data. The host checks that again before each start (``gary.uploads.edi
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from enum import StrEnum, auto
 from typing import Final
 
@@ -18,7 +18,6 @@ from gary.core.deployments.volumes.initial_contents import is_checkout, is_versi
 from gary.core.volumes.path_search import OTHER
 from gary.model.frozen_text import IN_PLACE, ORIGINAL_AT
 from gary.model.identity import NodeId
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Mount, Spec
 from gary.spec.files import shown_path
 from gary.spec.host_data import FILE, UNKNOWN

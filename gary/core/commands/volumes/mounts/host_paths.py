@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from gary.core.commands.node_names import listed
 from gary.core.commands.volumes.mounts.initial_contents import Hosts, MountPlan
@@ -17,7 +17,6 @@ from gary.core.deployments.volumes.missing_mount_directories import (
     without_used_directories,
 )
 from gary.model.identity import Generation, NodeId, service_of
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Mode, Mount, MountType, NewDirectory, Service, Spec
 from gary.spec.host_data import belongs_to_system, host_sources, is_within
 from gary.spec.limits import CREATE_HOST_PATH

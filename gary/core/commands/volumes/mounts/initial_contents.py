@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 
 from gary.core.commands.node_names import listed
 from gary.core.commands.volumes.mounts.carry_over import (
@@ -26,7 +26,6 @@ from gary.core.volumes.path_search import OTHER
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.frozen_text import ORIGINAL_AT
 from gary.model.identity import Generation, NodeId, Slot, service_of
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Mount, MountType, Service, Spec
 from gary.spec.files import shown_path
 from gary.spec.host_data import EMPTY, FILE, TREE, UNKNOWN, has_initial_contents, is_within

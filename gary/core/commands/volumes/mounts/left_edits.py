@@ -7,7 +7,7 @@ service has written is not named, and an edit that the user has copied to the ho
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
 from gary.core.commands.command import Command
@@ -22,7 +22,6 @@ from gary.core.deployments.volumes.initial_contents import is_checkout, is_versi
 from gary.core.io.upload_requests import DIRECTORY, InspectedUpload, ListUpload
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId, service_of
-from gary.model.lazy_dataclass import dataclass
 from gary.protocol.reading import read
 from gary.spec import Mount
 from gary.spec.host_data import UNKNOWN, has_initial_contents

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection
+from dataclasses import dataclass
 from typing import Final
 
 from gary.core.commands.volumes.mounts.path_search import PathSearchResult
 from gary.core.volumes.path_search import NETWORK, PROJECT
 from gary.model.identity import NodeId
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Mount
 from gary.spec.host_data import host_path_of, is_among_system_files, relative_path_suffix
 

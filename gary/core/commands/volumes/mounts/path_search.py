@@ -7,7 +7,7 @@ limit. It only says whether a path has contents that the asking node already kno
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from itertools import chain, compress, repeat
 from typing import TYPE_CHECKING
 
@@ -23,7 +23,6 @@ from gary.core.host.host_policy import normalised
 from gary.core.volumes.path_search import HIDDEN, OTHER, HashedPath, Search, SearchShared, salted_hash, trail
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import DeploymentId, NodeId, service_of
-from gary.model.lazy_dataclass import dataclass
 from gary.protocol import operations as ops
 from gary.spec import Mount, Spec, SpecError, limits
 from gary.spec.host_data import FILE, TREE, is_within, relative_path_suffix

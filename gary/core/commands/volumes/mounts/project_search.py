@@ -6,7 +6,7 @@ The request has only salted hashes of names and paths, so a host learns none tha
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from dataclasses import asdict, field, replace
+from dataclasses import asdict, dataclass, field, replace
 from typing import TYPE_CHECKING, Final
 
 from gary.core.commands.command import Command
@@ -17,7 +17,6 @@ from gary.core.io.project_requests import SurveyEngine
 from gary.core.volumes.path_search import salted_hash
 from gary.model.errors import CommandError
 from gary.model.identity import DeploymentId, NodeId
-from gary.model.lazy_dataclass import dataclass
 from gary.protocol import operations as ops
 from gary.protocol.reading import read
 from gary.runtime.base import volume_name

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from gary.core.commands.node_interface import CommandedNode
@@ -15,7 +15,6 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.volumes.initial_contents import is_version, later_versions, version_of
 from gary.model.frozen_text import IN_PLACE
-from gary.model.lazy_dataclass import dataclass
 from gary.spec import Mount, Spec, fingerprint
 from gary.spec.files import shown_path
 from gary.spec.upload_modes import modes_of

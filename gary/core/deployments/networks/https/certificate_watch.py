@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
 
@@ -33,7 +33,6 @@ from gary.core.deployments.volumes.data_findings import DataFinding
 from gary.core.io.https_requests import Handshakes, ReadServedCertificates, ServedCertificate
 from gary.core.io.io_requests import IoFailure
 from gary.model.identity import DeploymentId
-from gary.model.lazy_dataclass import dataclass
 from gary.model.problem_codes import ProblemCode
 from gary.runtime.base import ContainerState
 from gary.spec import DEFAULT_NETWORK
