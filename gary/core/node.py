@@ -697,9 +697,10 @@ class Node:
         if not last.is_shared_resource:
             writes.append(self.tombstones.note_uses(deployment, *owners))
         del self.deployments[deployment]
-        self.advertising.reservations.invalidate(deployment)
+        self.advertising.forget(deployment)
         self.failures.keep_only(self.deployments)
         self.supply.drop(deployment)
+        self.borrowers.forget(deployment)
         self.backups.look_soon(deployment)
         self.moves.look_soon(deployment)
         self.replicator.look_soon(deployment)

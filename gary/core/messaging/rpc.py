@@ -235,12 +235,15 @@ class RemoteResponder:
         self._sequence = 0
         self._until = FIRST_WINDOW
         self._last: Response | None = None
+        self._is_cancelled = False
         self.is_paced = False
-        self.is_cancelled = False
         self.is_ended = False
         self.has_acted = False
-        self.denial: Callable[[], CommandError | None] = lambda: None
-        """Called before each item is sent. An error that it returns is sent instead, and ends the response."""
+        self.denial: Callable[[], CommandError | None] | None = None
+        """Called before each item is sent. An error that it returns is sent instead, and ends the response.
+
+        It refers to a deployment, so it is dropped with the response's end: the responder is remembered for long.
+        """
         self.answer: Response | None = None
         self.seal: Seal = _plain
         """Transforms each item before it is sent, to encrypt it. The second argument says whether it is the last."""
@@ -253,6 +256,16 @@ class RemoteResponder:
 
     def fail(self, error: CommandError) -> None:
         self._respond(error.to_json(), last=True)
+
+    @property
+    def is_cancelled(self) -> bool:
+        return self._is_cancelled
+
+    @is_cancelled.setter
+    def is_cancelled(self, is_cancelled: bool) -> None:
+        self._is_cancelled = is_cancelled
+        if is_cancelled:
+            self.denial = None
 
     @property
     def is_under_way(self) -> bool:
@@ -277,12 +290,13 @@ class RemoteResponder:
     def _respond(self, item: Mapping[str, Any], *, last: bool) -> None:
         if self.is_ended or self.is_cancelled:
             return
-        if (denial := self.denial()) is not None:
+        if self.denial is not None and (denial := self.denial()) is not None:
             item, last = denial.to_json(), True
         body: bytes = msgpack.packb(dict(self.seal(item, last)))
         response = Response(self._id, self._sequence, last, body)
         self._sequence += 1
-        self.is_ended = last
+        if last:
+            self.is_ended, self.denial = True, None
         if last and len(body) <= ANSWER_SIZE_BYTES_REMEMBERED_MAX:
             self._last = response
             self.answer = response if self._sequence == 1 else None

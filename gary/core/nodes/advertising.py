@@ -188,6 +188,11 @@ class Advertising:
             self._objection = (service, runtimes, abilities), reason or ""
         return self._objection[1]
 
+    def forget(self, deployment: DeploymentId) -> None:
+        """Drop what was derived from a deployment that has left this node. The last service may have its secrets."""
+        self.reservations.invalidate(deployment)
+        self._objection = None, ""
+
     def abilities(self) -> Capabilities:
         engine = self._engines.main_engine()
         if engine is not self._engine:

@@ -111,15 +111,17 @@ class Borrowers:
     def of(self, lender: DeploymentId) -> frozenset[DeploymentId]:
         return frozenset(id for id, lenders in self._lenders.items() if lender in lenders)
 
+    def forget(self, id: DeploymentId) -> None:
+        self._applications.pop(id, None)
+        self._lenders.pop(id, None)
+        self._readers.discard(id)
+
     def _known(self, deployment: Deployment) -> _Application:
         id, state = deployment.id, deployment.state
         known = self._applications.get(id)
         if known is not None and known.spec is state.spec:
             return known
-        for gone in (id, *(self._applications.keys() - self._node.deployments.keys())):
-            self._applications.pop(gone, None)
-            self._lenders.pop(gone, None)
-            self._readers.discard(gone)
+        self.forget(id)
         data = {} if state.drill else named_data(state.spec)
         if any(each.lacks_owner for each in data.values()):
             self._readers.add(id)

@@ -139,6 +139,17 @@ def test_a_non_member_is_not_sent_the_spec_when_the_members_are_unreachable(seed
     assert safety.violations == []
 
 
+@pytest.mark.long
+def test_no_agent_remembers_the_settings_or_secrets_of_a_removed_application() -> None:
+    cluster = settled(cluster_of(3, 1), planted(canary_app()))
+    forms = [*FORMS, CANARIES["value"].encode(), CANARIES["command"].encode()]
+    assert all(any(form in memory(host.agent) for host in cluster.hosts) for form in forms[::2])
+    for name in (CANARIES["name"], "secret.token"):
+        cluster.answer(cluster.hosts[0], "remove", {"app": name})
+        cluster.run(60.0)
+    assert not [(host.name, form) for host in cluster.hosts for form in forms if form in memory(host.agent)]
+
+
 def memory(root: object) -> bytes:
     """Return all strings and bytes that are reachable from ``root``, excluding modules and classes."""
     seen: set[int] = set()
