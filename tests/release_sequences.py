@@ -134,9 +134,13 @@ class Start(NamedTuple):
 
 
 class World(Protocol):
-    """One application in a cluster, with a client. ``slack_s``: how inexact its times are."""
+    """One application in a cluster, with a client. ``slack_s``: how inexact its times are.
+
+    ``pause_s``: how long a message about another application can hold back its notification.
+    """
 
     slack_s: float
+    pause_s: float
 
     def now(self) -> float: ...
 
@@ -233,7 +237,8 @@ class Trial:
         world, limit = self.world, self.world.now() + 4 * fault.noticed_after_s + 2 * NOTICE_S
         while not self._has_open_alarm():
             of_slots = [sorted(at for at, other in crashes() if other == slot) for slot in {s for _, s in crashes()}]
-            due = min((times[2] + NOTICE_S + world.slack_s for times in of_slots if len(times) > 2), default=limit)
+            within_s = NOTICE_S + world.pause_s + world.slack_s
+            due = min((times[2] + within_s for times in of_slots if len(times) > 2), default=limit)
             assert world.now() < due, f"no notification by {due:.1f} s; crashes: {of_slots}"
             world.sleep(1.0)
 

@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from gary.core.notifications.notices import PAUSE_S
 from tests.engines.clients import ANSWER_TIMEOUT_S, Failure, asking
 from tests.engines.engines import IMAGE
 from tests.engines.hosts import Cluster, Host
@@ -43,6 +44,7 @@ class RealWorld:
     """Times are those of the wall clock, which all hosts share."""
 
     slack_s = 3.0
+    pause_s = PAUSE_S
     sleep = staticmethod(time.sleep)
     now = staticmethod(time.time)
 

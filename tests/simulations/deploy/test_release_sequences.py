@@ -31,6 +31,7 @@ class SimulatedWorld:
     """An image is named ``SERVICE:VERSION``. The client's request succeeds if the ingress port leads to a server."""
 
     slack_s = 1.0
+    pause_s = 0.0
     watches = (StartContainer,)
 
     def __init__(self, case: Case, directory: Path) -> None:
