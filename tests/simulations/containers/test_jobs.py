@@ -108,7 +108,7 @@ def test_a_job_that_finished_on_a_lost_host_runs_again_when_it_is_changed_or_sca
 @pytest.mark.parametrize("restarts", [False, True], ids=["", "after a restart"])
 def test_a_job_that_exhausted_its_retries_runs_again_with_the_next_deploy_of_the_same_file(restarts: bool) -> None:
     job = shop(restart=TWICE_MORE)
-    cluster = settled(cluster_with(exit_code=1), shop("web"))
+    cluster = cluster_with(exit_code=1)
     cluster.answer(cluster.hosts[0], "deploy", {"spec": to_json(job)})
     cluster.run(60.0)
     ((host, before),) = runs(cluster)
