@@ -120,7 +120,7 @@ def test_the_host_with_a_removed_applications_data_keeps_its_images_for_compose(
     services = {
         name: spread(1, image, f"node.hostname == {host.name}")["services"]["web"] for name, image, host in places
     }
-    services["db"]["volumes"] = ["data:/data"]
+    services["db"] |= {"volumes": ["data:/data"], "x-gary": {"colocate": False}}
 
     def tops() -> list[str]:
         present = [name for _, name, _ in places if name in second.engine.image_names()]
