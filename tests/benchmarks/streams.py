@@ -1,5 +1,7 @@
 """Measures ``gary exec`` against ``ssh HOST docker exec``: the time of an empty command, throughput and memory.
 
+It also compares ``run``, ``cp`` and ``port-forward``, at two sizes, with Docker's commands on the container's own host.
+
     python -m tests.benchmarks.streams [--megabytes 1000] [--runs 3]
 
 It needs root, Docker and OpenSSH. Three hosts share this machine. The container runs on h2, and the commands run on h1,
@@ -18,7 +20,7 @@ import statistics
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 from rich.console import Console
@@ -26,12 +28,16 @@ from rich.table import Table
 
 from tests.benchmarks.measuring import wait_until
 from tests.engines.applications import application
+from tests.engines.engines import IMAGE
 from tests.engines.hosts import Cluster, Host, cluster
+from tests.engines.namespaces import address
 from tests.engines.releases import PRESENT
 from tests.engines.sshd import ssh_user
 
 EMPTY_RUNS = 10
 WORKER_EXIT_S = 10.0
+FILES, FILE_MB, CONNECTIONS = 1000, 20, 20
+"""The usual sizes. Each is also measured at ten times that."""
 
 Exec = Callable[[Sequence[str]], list[str]]
 """Returns the command line that runs a command in the container, with standard input."""
@@ -78,9 +84,60 @@ def end_worker(host: Host) -> None:
         wait_until(lambda: not Path(f"/proc/{pid}").exists(), WORKER_EXIT_S, "the transfer worker has exited")
 
 
+def gary_on(host: Host, *arguments: str) -> list[str]:
+    return host.machine.entering(PRESENT.command(*arguments), {"GARY_SOCKET": str(host.agent.directory / "agent.sock")})
+
+
 def through_gary(host: Host) -> Exec:
-    environment = {"GARY_SOCKET": str(host.agent.directory / "agent.sock")}
-    return lambda command: host.machine.entering(PRESENT.command("exec", "-i", "shop/web", *command), environment)
+    return lambda command: gary_on(host, "exec", "-i", "shop/web", *command)
+
+
+def other_commands(member: Host, runner: Host) -> Iterator[tuple[str, list[str], list[str]]]:
+    """Yield what is done, Gary's command on ``member``, and the command without Gary."""
+    (container,) = runner.running()
+
+    def docker(*arguments: str) -> list[str]:
+        return runner.machine.entering(["docker", *arguments], runner.agent.docker_environment)
+
+    def copy(source: str, target: str) -> tuple[list[str], list[str]]:
+        def paths(name: str, local: Path) -> list[str]:
+            return [f"{name}{each}" if each.startswith(":") else str(local / each) for each in (source, target)]
+
+        ours, theirs = paths("shop/web", member.directory), paths(container.id, runner.directory)
+        return gary_on(member, "cp", *ours), docker("cp", "--quiet", *theirs)
+
+    def requests(count: int, server: str) -> list[str]:
+        script = f"for _ in $(seq {count}); do busybox wget -qO /dev/null http://{server}/passwd; done"
+        return member.machine.entering(["sh", "-ec", script])
+
+    yield "exec", through_gary(member)(["true"]), docker("exec", container.id, "true")
+    yield "run", gary_on(member, "run", "shop/web", "true"), docker("run", "--rm", "--network", "host", IMAGE, "true")
+    for factor in (1, 10):
+        contents = {
+            f"{factor * FILES} files": f"for n in $(seq {factor * FILES}); do echo $n > $n; done",
+            f"{factor * FILE_MB} MB": f"dd if=/dev/zero of=large bs=1000000 count={factor * FILE_MB}",
+        }
+        for name, script in contents.items():
+            runner.docker("exec", container.id, "sh", "-ec", f"mkdir '/{name}'; cd '/{name}'; {script}")
+            yield f"cp out, {name}", *copy(f":/{name}", ".")
+            yield f"cp in, {name}", *copy(name, ":/tmp")
+    runner.docker("exec", "-d", container.id, "httpd", "-f", "-p", "8080", "-h", "/etc")
+    with subprocess.Popen(gary_on(member, "port-forward", "shop/web", "8080"), stdout=subprocess.PIPE) as forwarding:
+        assert forwarding.stdout is not None
+        assert forwarding.stdout.readline().startswith(b"forwarding")
+        try:
+            for count in (CONNECTIONS, 10 * CONNECTIONS):
+                servers = "127.0.0.1:8080", f"{address(runner.number)}:8080"
+                yield f"port-forward, {count} connections", requests(count, servers[0]), requests(count, servers[1])
+        finally:
+            forwarding.kill()
+
+
+def measure_others(member: Host, runner: Host, runs: int) -> Table:
+    table = Table("median", "Gary, on another member", "without Gary")
+    for name, *commands in other_commands(member, runner):
+        table.add_row(name, *(f"{statistics.median(seconds(one) for _ in range(runs)):.2f} s" for one in commands))
+    return table
 
 
 def measure_memory(relay: Host, runner: Host, megabytes: int) -> Table:
@@ -125,7 +182,7 @@ def measure(hosts: Cluster, megabytes: int, runs: int) -> list[Table]:
             moves = (pipeline(run, megabytes, is_upload=is_upload) for is_upload in (False, True))
             rates = [f"{megabytes / statistics.median(seconds(move) for _ in range(runs)):.0f} MB/s" for move in moves]
             times.add_row(name, f"{empty_s:.2f} s", f"{statistics.median(cold):.2f} s" if cold else "", *rates)
-    return [times, memory]
+    return [times, memory, measure_others(member, runner, runs)]
 
 
 def main() -> None:
