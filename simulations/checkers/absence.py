@@ -99,7 +99,7 @@ class JustifiedStops(Checker):
                     other.state is PromiseState.HEALTHY or _takes_over_failed(other, host, was) for other in others
                 )
                 is_wanted = is_expected(deployment.state.spec, own.slot)
-                if is_kept or not is_wanted:
+                if is_kept or not is_wanted or _is_misplaced(deployment.state, host, own.slot, was):
                     self._justified.add((id, own.slot, own.claim))
                 if not is_wanted:
                     self._withdrawn_unwanted.add((id, own.slot, own.claim))
@@ -157,12 +157,13 @@ def _is_unjustified_withdrawal(state: State, host: Host, promise: Promise, was: 
     if not is_withdrawal or not is_expected(state.spec, promise.slot):
         return False
     others = [other for other in active_promises(state, promise.slot) if other.node != host.node]
-    is_misplaced = was in (PromiseState.STARTING, PromiseState.FAILING) and _belongs_elsewhere(
-        state, host, promise.slot
-    )
     is_kept = any(other.state is not PromiseState.FAILING or _takes_over_failed(other, host, was) for other in others)
     homes = {entry.record.home for entry in active_groups(state) if promise.slot in entry.slots}
-    return not is_kept and not is_misplaced and not homes - {host.node}
+    return not is_kept and not _is_misplaced(state, host, promise.slot, was) and not homes - {host.node}
+
+
+def _is_misplaced(state: State, host: Host, slot: Slot, was: PromiseState | None) -> bool:
+    return was in (PromiseState.STARTING, PromiseState.FAILING) and _belongs_elsewhere(state, host, slot)
 
 
 def _belongs_elsewhere(state: State, host: Host, slot: Slot) -> bool:

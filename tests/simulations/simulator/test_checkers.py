@@ -689,6 +689,21 @@ def test_a_failure_that_reaches_the_disk_with_the_withdrawal_justifies_only_a_ha
     assert stop_findings(cluster, safety, here, slot, PromiseState.HEALTHY) == count
 
 
+@pytest.mark.parametrize(("own", "has_left", "count"), [("failing", 1, 0), ("failing", 0, 1), ("healthy", 1, 1)])
+def test_a_failure_that_never_reaches_the_disk_lets_a_sidecar_follow_only_an_owner_that_has_left(own, has_left, count):
+    sidecar = Service("side", image="img", network_of="web", network_mode="none")
+    cluster, safety = settled(cluster_of(2, 1), Spec("shop", (sidecar, *app(1).services))), Safely()
+    there, here = sorted(cluster.hosts, key=lambda host: len(host.engine.present(cluster.clock.now)))
+    if has_left:
+        rewrite(cluster, here, "web/1", PromiseState.WITHDRAWN)
+        rewrite(cluster, there, "web/1", PromiseState.HEALTHY)
+    cluster.restart(here)
+    for state in (own, "withdrawn"):
+        safety.performs(cluster, here, Notify(Event(0.0, "promise", "", "shop", "side/1", state)))
+    rewrite(cluster, there, "side/1", PromiseState.FAILING)
+    assert stop_findings(cluster, safety, here, "side/1", PromiseState.HEALTHY) == count
+
+
 @pytest.mark.parametrize(("is_moved", "count"), [(True, 0), (False, 1)])
 def test_a_starting_reader_may_stop_only_if_its_writer_was_moved_away(is_moved, count):
     volume = Mount(MountType.VOLUME, "data", "/data")

@@ -36,9 +36,14 @@ def leading_node(state: State, view: ClusterView, slot: Slot, others: Iterable[S
 
 
 def _staying(state: State, view: ClusterView, slots: Iterable[Slot]) -> list[Promise]:
-    """Return the winning promise of each slot. One that yields is ignored, because its slot is about to leave."""
-    live = ([p for p in state.active_promises.get(slot, ()) if p.node in view.alive] for slot in slots)
-    return [first for promises in live if (first := next((p for p in promises if not p.yielding), None))]
+    """Return the winning promise of each slot. One that yields is ignored, because its slot is about to leave.
+
+    A node that cannot write to its disk cannot say that it yields, so its promise comes last.
+    """
+    live = (
+        [p for p in state.active_promises.get(slot, ()) if p.node in view.alive and not p.yielding] for slot in slots
+    )
+    return [min(promises, key=lambda each: each.node in view.unwritable) for promises in live if promises]
 
 
 def _rank(state: State, view: ClusterView, promise: Promise) -> tuple[tuple[int, ...], Slot]:
