@@ -527,9 +527,10 @@ def test_an_update_to_a_port_of_another_program_stops_nothing() -> None:
     cluster.answer(cluster.hosts[0], "deploy", {"spec": to_json(app(2, image="two", ports=(Port(80, host=8080),)))})
     cluster.run(120.0)
     assert cluster.started() == before
-    slots = cluster.answer(cluster.hosts[2], "status", {"app": "shop"})["slots"]
-    blocked = ("healthy", "it runs on, not updated: host port 8080/tcp is already in use")
-    assert [(slot["state"], slot["reason"]) for slot in slots] == [blocked, ("healthy", "")]
+    status = cluster.answer(cluster.hosts[2], "status", {"app": "shop"})
+    assert [slot["state"] for slot in status["slots"]] == ["healthy", "healthy"]
+    blocked = "paused", "web/1: a published host port is already in use: 8080/tcp"
+    assert [(each["state"], each["reason"]) for each in status["updates"]] == [blocked]
 
 
 def test_an_update_whose_port_is_free_only_on_another_host_moves_there_without_downtime() -> None:

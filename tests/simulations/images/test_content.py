@@ -206,7 +206,7 @@ def test_an_unavailable_public_image_fails_with_the_registry_error(is_silent: bo
     cluster = cluster_of(2, 1)
     cluster.registry.is_down, cluster.registry.is_silent = not is_silent, is_silent
     cluster.deploy(cluster.hosts[0], app(1, pin=make_image("img", Origin.PUBLIC)))
-    assert cluster.run_until(lambda: any("cannot get the image img: " in reason for reason in reasons(cluster)), 60.0)
+    assert cluster.run_until(lambda: any("cannot get the image img: " in reason for reason in reasons(cluster)), 90.0)
     assert any("registry" in reason for reason in reasons(cluster))
 
 

@@ -414,7 +414,9 @@ def test_running_services_come_together_when_an_edit_makes_them_share_an_address
 
 @pytest.mark.long
 @pytest.mark.parametrize("partition", [Partition.HOLD, Partition.HEAL])
-def test_services_with_data_on_two_hosts_keep_running_and_the_address_reports_it(partition: Partition) -> None:
+def test_services_that_begin_to_share_an_address_meet_only_if_their_volumes_are_disposable(
+    partition: Partition,
+) -> None:
     site = Site()
     one, other, _ = site.cluster.hosts
     web = replace(STATEFUL, partition=partition)
@@ -422,11 +424,13 @@ def test_services_with_data_on_two_hosts_keep_running_and_the_address_reports_it
     site.deploy(replace(web, constraints=on(one)), replace(mail, constraints=on(other), floating_addresses=()))
     site.submit(web, mail)
     site.cluster.run(30.0)
-    assert (site.hosts_of("web"), site.hosts_of("mail"), site.holders()) == ([one], [other], [one])
-    assert site.problems() == [f"no node can hold {ADDRESS}: none serves all of its services"]
     if partition is Partition.HOLD:
+        assert (site.hosts_of("web"), site.hosts_of("mail"), site.holders()) == ([one], [other], [one])
+        assert site.problems() == [f"no node can hold {ADDRESS}: none serves all of its services"]
         site.run("move", slot="mail/1", to=one.name)
         assert site.settle() is one
+    assert site.hosts_of("web") == site.hosts_of("mail") == site.holders()
+    assert site.problems() == []
 
 
 # Edits
