@@ -17,7 +17,8 @@ from threading import Lock, Thread
 from gary.runtime.linux.container_memory import VICTIM_SCORE, oom_score, replace_oom_score
 from gary.runtime.linux.host import is_in_container
 
-POLL_S = 0.005
+POLL_S = 0.02
+"""Process 1 usually waits longer than this for the engine, and a program fills little memory in that time."""
 _INNERMOST_PID = re.compile(rb"^NSpid:.*\s(\d+)\n", re.MULTILINE)
 
 
