@@ -70,7 +70,11 @@ def logs(
     TIME is a duration before now (10m, 1h30m, 2d), a date with an optional time and zone (2026-03-01, 2026-03-01T14:30,
     2026-03-01T14:30:00Z), or a Unix time. Without a zone, it is local time. The process runtime does not record times,
     so its replicas are left out with a warning, and the exit code is 1. Unlike in Docker, --tail counts only the lines
-    between --since and --until. A line of more than 64 KiB may be split into several.
+    between --since and --until. A line of more than 64 KiB may be split into several, and a carriage return at the end
+    of a line is left out.
+
+    If a host stops responding, --follow says that lines are missing, and later continues with its new lines. To read
+    the missing ones, run the command again with --since.
 
     Each host dates its lines with its own clock. To sort the lines of several containers by time, pipe the output of
     --timestamps into: sort -t '|' -k 2
