@@ -314,7 +314,7 @@ def test_only_members_tell_about_an_application_and_forget_it_after_its_removal(
         host.engine.behave("img", Behaviour(ends_after_s=3.0, exit_code=1))
     cluster.deploy(members[0], app(1, resilience=2))
     message = phone.next(QUIET_S)
-    assert re.match("shop is degraded\nOn n., web is failing: .*\nRun: gary status shop\n", message)
+    assert re.match("shop is degraded\nOn n., web keeps crashing: .*\nRun: gary status shop\n", message)
     assert message.endswith(members[0].name)
     assert phone.during(QUIET_S) == []
     assert [b"shop" in stored(host) for host in (outsider, *members)] == [False, True, True]
