@@ -182,7 +182,7 @@ def test_a_service_fails_over_without_a_volume_that_it_excludes() -> None:
 def test_only_the_service_in_the_host_network_is_held() -> None:
     it = Shop()
     spec = compose(
-        dns={"volumes": ["more:/data"], "network_mode": "host"},
+        dns={"volumes": ["more:/data"], "network_mode": "host", "x-gary": {"colocate": False}},
         vpn={"ports": ["53:53/tcp", "53:53/udp"]},
         db={"volumes": ["data:/data"], "network_mode": "service:vpn"},
         dump={"volumes": ["data:/data:ro"], "network_mode": "none"},
