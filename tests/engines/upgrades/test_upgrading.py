@@ -151,7 +151,7 @@ def test_older_peers_are_refused_and_nothing_runs_twice_until_they_are_upgraded(
         for host in old:
             restart(host, PRESENT)
             hosts.eventually(lambda: hosts.sees(new, everyone), SETTLED_WITHIN_S, "all nodes are alive")
-        eventually_settled(hosts, everyone, shop)
+        eventually_settled(hosts, everyone, shop, version)
     check_that_it_works(hosts, everyone, is_replicated=version != FIRST)
     assert [text for text in texts if f"runs Gary {version}, but Gary {__version__} {WAY}" not in text] == []
 
@@ -213,7 +213,7 @@ def test_all_agents_are_stopped_and_upgraded_together_while_the_containers_run(h
         time.sleep(PAST_FIRST_FAILOVER_S)
         in_parallel(lambda host: host.agent.start(), late)
         hosts.eventually_each_once(SHOP_SLOTS, REPLICATED_WITHIN_S, "the database runs")
-        eventually_settled(hosts, everyone, hosts.placed())
+        eventually_settled(hosts, everyone, hosts.placed(), version)
     (database,) = databases(everyone)
     hosts.eventually(lambda: ask_redis(database, "GET last") == "write", SETTLED_WITHIN_S, "the last write is there")
     ask_redis(database, "INCR count")  # The failover must keep that.
@@ -336,14 +336,19 @@ def restart(host: Host, release: Release) -> None:
         host.agent.start(release=release)
 
 
-def eventually_settled(hosts: Cluster, everyone: Sequence[Host], shop: Sequence[Placed]) -> None:
-    """Wait until all nodes are alive and report the shop as healthy, then check that no container was restarted."""
+def eventually_settled(hosts: Cluster, everyone: Sequence[Host], shop: Sequence[Placed], made_by: str = "") -> None:
+    """Wait until all nodes are alive and report the shop as healthy, then check that no container was restarted.
+
+    Containers that were ``made_by`` the first release lack their private network.
+    """
+    verdict = ("degraded", {"no_network"}) if made_by == FIRST else ("whole", set())
     expected = sorted((each.slot, each.host) for each in shop)
 
     def settled(host: Host) -> bool:
         status = host.agent.ask("/v1/deployments/shop")
         healthy = sorted((slot["slot"], slot["node_name"]) for slot in status["slots"] if slot["state"] == "healthy")
-        return hosts.sees(host, everyone) and bool(status["state"] == "whole") and healthy == expected
+        codes = {problem["code"] for problem in status["problems"]}
+        return hosts.sees(host, everyone) and (status["state"], codes) == verdict and healthy == expected
 
     hosts.eventually(
         lambda: all(map(settled, everyone)), SETTLED_WITHIN_S, "all nodes are alive and the shop is unchanged"
