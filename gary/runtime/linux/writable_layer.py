@@ -16,6 +16,7 @@ from itertools import islice
 from pathlib import Path
 
 ENTRIES_MAX = 20_000
+"""One look reads at most this many entries, so it can miss changes in a larger layer."""
 ENTRIES_PER_DIRECTORY_MAX = 1_000
 DEPTH_MAX = 12
 DIRECTORIES_MAX = 32

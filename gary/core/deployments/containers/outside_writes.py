@@ -24,6 +24,7 @@ from gary.spec.host_data import is_within
 
 IGNORE_WRITES = "gary.ignore-writes"
 INTERVAL_S = 900.0
+"""The time between two looks at one container."""
 STARTUP_S = 120.0
 """Many programs write their configuration at each start, so changes in this time do not count."""
 _PATH_LENGTH_MAX = 100

@@ -7,7 +7,9 @@ from gary.model.identity import NodeId
 from gary.spec.replication import Replicate
 
 BEHIND_AFTER_S, CAUGHT_UP_AFTER_S = 10.0, 60.0
+"""How long the newest copy must stay above the limit to be behind, and below two thirds of it to have caught up."""
 DELAY_S_MIN = 15.0
+"""The lowest limit. With ``every``, only the age beyond that interval counts."""
 
 
 class Lag:
