@@ -28,6 +28,7 @@ FORECAST_S = 15.0
 """The same for ``MEMORY_FALLING``. It is short, because peers would notice the host's death later meanwhile."""
 MOVES_AT_ONCE = 10
 MOVE_INTERVAL_S = 0.5
+"""A faulty host offers ``MOVES_AT_ONCE`` replicas at once, and then one more in each such interval."""
 
 
 class MovePacer:

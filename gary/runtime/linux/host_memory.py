@@ -18,6 +18,7 @@ from pathlib import Path
 from gary.runtime.linux.kernel_files import read_kernel_file
 
 AVAILABLE_SHARE_MIN = 0.03
+"""With less of its memory available, a host counts as out of memory without any other sign."""
 THRASHING_SHARE = 0.15
 """The code of running programs counts as available memory. Below this share, the kernel may be evicting it."""
 FORECAST_S = 4.0

@@ -5,6 +5,7 @@ once every look has seen it for ``GRACE_S``, and ends with the first good look. 
 so a restart or a failover of the proxy neither begins nor ends a problem. A service's findings move with it.
 
 If the proxy is stopped or removed, or knows no port of the service, that replaces the finding about a certificate.
+A missing proxy causes no notification, because only an operator stops or removes it.
 """
 
 from __future__ import annotations
