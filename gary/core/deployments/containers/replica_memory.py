@@ -30,6 +30,7 @@ STEP_BYTES = 16 * MIB
 GROWTH, SHRINKAGE = 9 / 8, 3 / 4
 """A record stays while the use is between these multiples of it."""
 SHRINK_S = 600.0
+"""How long a replica must use less memory before its record shrinks."""
 STARTUP_S = 30.0
 """Until a container is this old, its measurement says little about its size."""
 SETTLE_S = 300.0
