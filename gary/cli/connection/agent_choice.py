@@ -98,6 +98,11 @@ def options_for_context(name: str) -> dict[str, str]:
     return {} if _implied_context() == name else {"--context": name}
 
 
+def overriding_variable() -> str:
+    """Return the name of a variable that chooses an agent instead of any context, or an empty string."""
+    return next(filter(os.environ.get, _VARIABLES), "")
+
+
 def warn_if_overridden(current: str) -> None:
     if current and (options := options_for_context(current)):
         cause = next((name for name in (*_VARIABLES, CONTEXT_VARIABLE) if os.environ.get(name)), "this machine's agent")
@@ -106,7 +111,7 @@ def warn_if_overridden(current: str) -> None:
 
 def _implied_context() -> str:
     """Return the context of a command that has no global option, or an empty string if it uses none."""
-    if any(map(os.environ.get, _VARIABLES)):
+    if overriding_variable():
         return ""
     return os.environ.get(CONTEXT_VARIABLE) or ("" if _has_local_agent() else load_contexts().current)
 

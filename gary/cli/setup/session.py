@@ -10,9 +10,9 @@ from contextvars import copy_context
 from dataclasses import replace
 from typing import Any, TypeVar
 
-from gary.cli.connection.agent_choice import AgentChoice
+from gary.cli.connection.agent_choice import AgentChoice, overriding_variable
 from gary.cli.connection.contexts import DEFAULT_NAME, checked_name, load_contexts, save_contexts
-from gary.cli.connection.ssh.addresses import SshAddress, parse_destinations
+from gary.cli.connection.ssh.addresses import SshAddress, parse_addresses, parse_destinations
 from gary.cli.connection.ssh.client import LAST_TIMEOUT_S, TIMEOUT_S
 from gary.cli.exit_codes import AgentUnreachable, BadInput
 from gary.cli.output.cells import cell
@@ -29,7 +29,7 @@ from gary.cli.terminal import (
     show,
 )
 from gary.model.errors import CommandError, ErrorCode, GaryError
-from gary.system.default_paths import CONTEXT_VARIABLE
+from gary.system.default_paths import CONTEXT_VARIABLE, HOST_VARIABLE
 
 T = TypeVar("T")
 
@@ -74,6 +74,8 @@ class Session(contextlib.ExitStack):
             name or choice.context or os.environ.get(CONTEXT_VARIABLE) or contexts.current or DEFAULT_NAME
         )
         self.remembered = parse_destinations(contexts.hosts.get(self.context, ()))
+        if self.remembered and not (name or choice.context):
+            self._check_not_overridden()
         self.chosen = parse_destinations(hosts) or self.remembered
         if not self.chosen:
             raise BadInput(f"the context {self.context} has no hosts yet", hint="list them, as in root@node-1")
@@ -82,6 +84,18 @@ class Session(contextlib.ExitStack):
         self.as_json = as_json
         self._is_dry_run = is_dry_run
         self._is_confirmed = is_confirmed
+
+    def _check_not_overridden(self) -> None:
+        """Refuse if the user's other commands may go to another cluster than that of the context."""
+        variable = overriding_variable()
+        if variable == HOST_VARIABLE:
+            machines = {host.machine for host in parse_addresses([os.environ[variable]])}
+            if machines <= {host.machine for host in self.remembered}:
+                return
+        if variable:
+            message = f"cannot tell which cluster you mean: {variable} is set, but the context is {self.context}"
+            hint = f"to use the hosts of that context, add --context {self.context}; for another cluster, name its own"
+            raise BadInput(message, hint=hint)
 
     @property
     def unchosen(self) -> list[SshAddress]:

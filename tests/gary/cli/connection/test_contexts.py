@@ -94,6 +94,31 @@ def test_invalid_arguments_are_refused_before_any_login(home, typed, exit_code, 
     assert (result.exit_code, reason in result.stderr, (home / "ssh.log").exists()) == (exit_code, True, False)
 
 
+@pytest.mark.parametrize("command", ["uninstall --yes", "setup --upgrade --yes", "setup c --yes"])
+@pytest.mark.parametrize(
+    ("variable", "value"), [("GARY_HOST", "ssh://a,ssh://staging"), ("GARY_SOCKET", "/s"), ("GARY_STATE_DIR", "/d")]
+)
+def test_the_hosts_of_a_context_are_not_changed_while_a_variable_chooses_another_agent(home, command, variable, value):
+    result = gary(command, **{variable: value})
+    assert (result.exit_code, (home / "ssh.log").exists()) == (2, False)
+    assert variable in result.stderr
+    assert "--context first" in result.stderr
+
+
+@pytest.mark.parametrize(
+    ("typed", "variables"),
+    [
+        ("uninstall --context first", {"GARY_HOST": "ssh://staging"}),
+        ("--context first uninstall", {"GARY_HOST": "ssh://staging"}),
+        ("uninstall", {"GARY_HOST": "ssh://ci@a"}),
+        ("setup a", {"GARY_HOST": "ssh://staging", "GARY_CONTEXT": "new"}),
+    ],
+)
+def test_setup_and_uninstall_log_in_if_it_is_clear_which_cluster_is_meant(home, typed, variables):
+    assert gary(typed, **variables).exit_code == 3
+    assert (home / "ssh.log").exists()
+
+
 @pytest.mark.parametrize(
     "content", ["", "[", "[]", '{"current": "a", "contexts": {"a": [1]}}', pytest.param("[" * 100_000, id="deep")]
 )
