@@ -63,7 +63,7 @@ once, each with its line and reason, and then deploys nothing.
 
 - Variables are interpolated as in Compose: `$NAME`, `${NAME}`, `${NAME:-default}`, `${NAME-default}`,
   `${NAME:?error}`, `${NAME?error}`, `${NAME:+other}`, `${NAME+other}`, nested forms, and `$$` for a dollar sign.
-  Values come from the environment of `gary deploy`, and then from `.env` in the Compose file's directory.
+  Values come from the environment of `gary deploy`, and then from [`.env`](../differences.md#variables).
 - Anchors, aliases and merge keys (`<<`) work. A duplicate key is an error.
 - Values keep their spelling: `1.10` stays `1.10`, `no` is a string where one is expected, and `22:22` is not a number.
 - Keys that begin with `x-` are ignored, as in Compose, except for `x-gary`.
