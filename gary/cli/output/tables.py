@@ -30,6 +30,7 @@ class TextTable:
     ) -> None:
         assert set(spare) <= set(headings)
         self._headings = headings
+        self._titles = [Text(displayed(heading), "bold") for heading in headings]
         self._prose = prose
         self._spare = spare
         self._narrow = narrow
@@ -58,7 +59,7 @@ class TextTable:
         if free_width < 0:  # Even the mandatory columns do not fit, so any of them may be broken across lines.
             minimum, free_width = [1] * len(wanted), options.max_width + GAP - (1 + GAP) * len(shown)
         widths = _widened(minimum, wanted, shown, free_width)
-        yield from _row(console, [([Text(self._headings[index], "bold")], widths[index]) for index in shown])
+        yield from _row(console, [([self._titles[index]], widths[index]) for index in shown])
         yield Segment(("-" if options.ascii_only else "─") * (sum(widths[index] + GAP for index in shown) - GAP) + "\n")
         for row in self._rows:
             yield from _row(console, [(row[index], widths[index]) for index in shown])
@@ -67,15 +68,14 @@ class TextTable:
 
     def _width(self, index: int) -> int:
         lines = (line for row in self._rows for line in row[index])
-        return max(cell_len(self._headings[index]), *(line.cell_len for line in lines), 1)
+        return max(self._titles[index].cell_len, *(line.cell_len for line in lines), 1)
 
     def _minimum(self, index: int, *, keeps_words: bool) -> int:
         """Return the width to which a column may be wrapped."""
-        heading = self._headings[index]
-        if heading not in self._prose:
+        if self._headings[index] not in self._prose:
             return self._width(index)
         words = (word for row in self._rows for line in row[index] for word in line.plain.split())
-        return max(PROSE_WIDTH_MIN, cell_len(heading), *map(cell_len, words if keeps_words else ()))
+        return max(PROSE_WIDTH_MIN, self._titles[index].cell_len, *map(cell_len, words if keeps_words else ()))
 
 
 def _row(console: Console, cells: Sequence[tuple[Sequence[Text], int]]) -> Iterator[Segment]:

@@ -124,6 +124,14 @@ def test_a_table_is_aligned_after_escaping(capsys: pytest.CaptureFixture[str]) -
     assert capsys.readouterr().out.splitlines()[2:] == rows
 
 
+def test_a_heading_is_escaped_like_a_cell(capsys: pytest.CaptureFixture[str]) -> None:
+    table = TextTable(HOSTILE, "B")
+    table.add("one", "x")
+    terminal.show(table)
+    heading, _, row = capsys.readouterr().out.splitlines()
+    assert (heading, row) == (f"{ESCAPED}   B", f"{'one':<{len(ESCAPED)}}   x")
+
+
 @pytest.mark.parametrize("write", [terminal.print_stdout, lambda line: terminal.show(Paragraph(line))])
 def test_wrapping_keeps_a_suggested_command_on_one_line(monkeypatch, capsys, write) -> None:
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
