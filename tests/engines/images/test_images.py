@@ -40,6 +40,18 @@ def test_a_conflicting_tag_runs_one_image_and_only_garys_images_are_removed(host
     assert tagged == [mine.top, theirs.top]
 
 
+def test_an_image_that_only_another_host_has_is_copied_by_the_first_deploy(hosts: Cluster, nodes: list[Host]) -> None:
+    (first, owner), image = nodes, fresh_image(1000)
+    image.give_to(owner, "elsewhere:1")
+    hosts.deploy(first, application(1, name="found", image="elsewhere:1"))
+    (status,) = first.agent.gary("status", "found")["slots"]
+    assert (status["node_name"], status["restarts"]) == (owner.name, 0)
+    assert first.agent.run("drain", owner.name, "--timeout", "30").exit_code == 0
+    assert images_running([first]) == [image.top]
+    first.agent.run("undrain", owner.name)
+    owner.engine.remove_tag("elsewhere:1")
+
+
 def test_a_changed_layer_reaches_another_host_without_an_export_or_the_base_layers(
     hosts: Cluster, nodes: list[Host]
 ) -> None:
