@@ -71,6 +71,17 @@ def test_applications_share_a_port_only_on_different_entry_hosts(cluster: Cluste
     assert cluster.deploy(home, site("blog", "n2", port=81)).error["error"]["code"] == ErrorCode.NAME_TAKEN
 
 
+def test_a_port_that_another_application_publishes_on_an_entry_host_is_refused(cluster: Cluster) -> None:
+    on_n1 = (Constraint("node.hostname", True, "n1"),)
+    home = settled(cluster, app(1, name="shop", ports=(Port(80, host=8080),), constraints=on_n1)).hosts[0]
+    for entries in ((), ("n1",)):
+        assert is_refused(cluster.deploy(home, site("blog", *entries)))
+    settled(cluster, site("blog", "!n1"))
+    cluster.answer(home, "stop", {"app": "shop"})
+    cluster.run(5.0)
+    assert not is_refused(cluster.deploy(home, site("blog")))
+
+
 def test_a_stopped_application_frees_its_port_and_cannot_take_it_back(cluster: Cluster) -> None:
     home = settled(cluster, site("shop", "n0")).hosts[0]
     cluster.answer(home, "stop", {"app": "shop"})
@@ -119,6 +130,7 @@ def test_the_older_application_keeps_a_port_that_was_taken_in_a_partition(
     cluster.run(20.0)
     assert [row["state"] for row in cluster.answer(first, "ps")["deployments"]] == ["degraded", "degraded"]
     assert owner(first) == older
+    assert cluster.answer(first, "endpoints", {"app": newer})["ingress"] == []
 
 
 def test_endpoints_lists_an_ingress_port_on_its_entry_hosts_while_a_replica_serves_it(cluster: Cluster) -> None:

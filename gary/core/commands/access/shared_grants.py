@@ -77,6 +77,13 @@ def _open_ports(here: CommandedNode, spec: Spec | None) -> Iterator[tuple[str, s
         yield from ((f"{port.host}/{port.protocol}", node) for port in service.ingress for node in nodes)
 
 
+def _host_ports(state: State) -> Iterator[tuple[str, str]]:
+    """Yield each port that a replica publishes on its own node, with that node."""
+    for promise in (each for promises in state.active_promises.values() for each in promises):
+        if service := state.versions.promised(promise):
+            yield from ((f"{port.host}/{port.protocol}", promise.node) for port in service.fixed_ports)
+
+
 def _added_ports(here: CommandedNode, old: Spec | None, new: Spec) -> dict[str, str]:
     """Map each use by another application that would clash, as ``answer_search`` names it, to the port of ``new``."""
     kept = set(_open_ports(here, old))
@@ -119,7 +126,7 @@ async def answer_search(here: CommandedNode, command: Command) -> SearchDomainsR
     salt, used = command["salt"], set[tuple[str, str]]()
     for id, state in ((id, each.state) for id, each in here.deployments.items() if not each.state.drill):
         used |= {(id[:APPLICATION_ID_LENGTH], name) for name in (added_domains(None, state.spec) if state.spec else ())}
-        for port, node in _open_ports(here, state.spec):
+        for port, node in (*_open_ports(here, state.spec), *_host_ports(state)):
             used |= {(id[:APPLICATION_ID_LENGTH], f"{port} on {each}") for each in (node, _ANY_NODE)}
         for guest in (each for each in state.guests if not state.is_gone(each.node)):
             labels = guest.routing.labels + guest.routing.service_labels if guest.routing else ()

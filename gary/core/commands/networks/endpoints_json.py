@@ -13,6 +13,7 @@ from gary.core.deployments.networks.traffic_targets import host_rank, reachable
 from gary.core.deployments.scheduling.assignment import current_slots, is_believed_healthy
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.status.problems import Naming
+from gary.core.host.path_reports import NO_REPORT, PathReport
 from gary.model.identity import NodeId, service_of
 
 if TYPE_CHECKING:
@@ -45,9 +46,13 @@ def endpoint_rows(
 
 
 def ingress_rows(
-    state: State, view: ClusterView, names: Naming, reports: Mapping[NodeId, ReportReply]
+    state: State,
+    view: ClusterView,
+    names: Naming,
+    reports: Mapping[NodeId, ReportReply],
+    paths: Mapping[NodeId, PathReport],
 ) -> list[EntryRow]:
-    """Return the addresses at which ingress ports lead to a replica that gets traffic."""
+    """Return the addresses at which ingress ports lead to a replica that gets traffic, and that nothing else uses."""
     served = {service_of(holder.slot) for holder in _traffic_targets(state, view)}
     return [
         {
@@ -64,6 +69,7 @@ def ingress_rows(
         if name in served and port.host is not None
         for node in sorted(reports, key=names)
         if node in view.entries.get(name, state.holders)
+        if (port.protocol, port.host) not in paths.get(node, NO_REPORT).taken_ports
     ]
 
 

@@ -134,7 +134,7 @@ async def endpoints(here: CommandedNode, command: Command, deployment: Deploymen
     running = (node for node in live_members(state, view) if state.promises_of(node))
     return {
         "endpoints": endpoint_rows(state, view, names, reports),
-        "ingress": ingress_rows(state, view, names, reports),
+        "ingress": ingress_rows(state, view, names, reports, here.cluster.paths),
         "addresses": address_rows(state, view, names),
         "names": network_json.names(state, view),
         "name": deployment.name,
