@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from gary.model.image_pins import Pin
 from gary.spec.backups import Backup
+from gary.spec.caches import leaves_anonymous_data
 from gary.spec.files import File, FileKind, shown_path
 from gary.spec.fingerprints import fingerprint
 from gary.spec.floating_addresses import address_faults
@@ -126,10 +127,18 @@ def _change(name: str, old: Service | None, new: Service | None, isolating: Cont
     if is_stopped(old) != is_stopped(new):
         rest = _change(name, as_started(old), as_started(new), isolating).detail
         return Change(name, Action.SCALE, "; ".join(filter(None, ("stop" if is_stopped(new) else "start", rest))))
-    differing, detail = _differences(_entries(as_started(old)), _entries(as_started(new)), isolating)
+    before, after = _entries(as_started(old)), _entries(as_started(new))
+    if old.partition is not new.partition:
+        before["partition"], after["partition"] = _partition(old), _partition(new)
+    differing, detail = _differences(before, after, isolating)
     if not differing and start_clock(new) > start_clock(old):
         return Change(name, Action.UPDATE, "start")
     return Change(name, _action(old, new, differing), detail)
+
+
+def _partition(service: Service) -> str:
+    """A service without data has ``heal`` although its file does not say so."""
+    return "default" if leaves_anonymous_data(service) else service.partition
 
 
 def _entries(value: Spec | Service) -> dict[str, Any]:

@@ -67,7 +67,7 @@ def test_network_changes_are_described_with_their_settings() -> None:
     [
         ({"image": "nginx:2", "replicas": 3}, Action.REPLACE, "image nginx:1 -> nginx:2; replicas 2 -> 3"),
         ({"replicas": 3}, Action.SCALE, "replicas 2 -> 3"),
-        ({"partition": Partition.HOLD}, Action.UPDATE, "partition heal -> hold"),
+        ({"partition": Partition.HOLD}, Action.UPDATE, "partition default -> hold"),
         ({"mode": Mode.GLOBAL}, Action.REPLACE, "mode replicated -> global"),
         ({"command": ("--password", "s3cret")}, Action.REPLACE, "command added"),
         ({"ports": (Port(80, host=8080), Port(53, "udp"))}, Action.REPLACE, "ports +53/udp +8080:80/tcp"),
