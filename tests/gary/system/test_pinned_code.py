@@ -147,9 +147,10 @@ def test_an_agent_with_a_receiver_still_sends_messages_after_an_upgrade(installe
             installed,
             """
             from gary.core.notifications.io_requests import Message, SendMessage
-            from gary.daemon import launch, notifications
+            from gary.daemon import launch
+            from gary.daemon.notifications.delivery import Notifications
             launch.load()
-            sender = notifications.Notifications(None, {})
+            sender = Notifications(None, {})
             """,
             f"""
             message = SendMessage("json://127.0.0.1:{hook.port}/", Message("node-1 is down", "Run: gary nodes", True))

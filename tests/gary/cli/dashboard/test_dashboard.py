@@ -82,7 +82,8 @@ def test_the_demo_shows_a_host_dying_and_the_page_continues_through_the_next_one
         browser.wait_for("5 of 5", ".totals")
         browser.wait_for("through node-1")
         browser.driver.get(f"{url}#/what-if/node/node-1")
-        browser.wait_for("moves", "td")
+        browser.wait_for("demo/", "tbody th")  # The overview, which stays until this page has loaded, says "moves" too.
+        assert "moves" in browser.text("td")
         predicted = sorted(name.removeprefix("demo/") for name in browser.text("tbody th").split())
 
         browser.driver.get(f"{url}#/app/demo")
