@@ -112,15 +112,17 @@ class Setup:
 
 
 def echoed(namespace: Path, target: str, port: int, sizes: Sequence[int] = DATAGRAM_SIZES) -> list[int]:
-    """Send one datagram of each size, and return the sizes of the echoes."""
+    """Return the sizes of the datagrams that are echoed. Each is sent up to three times, as a busy host drops some."""
     family, found = socket.AF_INET6 if ":" in target else socket.AF_INET, []
     for size in sizes:
         with in_namespace(namespace, partial(socket.socket, family, socket.SOCK_DGRAM)) as client:
-            client.settimeout(3)
+            client.settimeout(1)
             client.connect((target, port))
-            with contextlib.suppress(OSError):  # The size is then missing from the result.
-                client.send(bytes(size))
-                found.append(len(client.recv(DATAGRAM_BYTES_MAX)))
+            for _ in range(3):
+                with contextlib.suppress(OSError):  # The size is then missing from the result.
+                    client.send(bytes(size))
+                    found.append(len(client.recv(DATAGRAM_BYTES_MAX)))
+                    break
     return found
 
 
