@@ -194,7 +194,7 @@ def test_an_agent_without_copies_does_not_load_the_code_for_them(tmp_path: Path)
         assert asyncio.run(host.keep_copies(data.KeepCopies(frozenset()))) is None
         print(sorted(it for it in sys.modules if it.startswith(("gary.volumes.", "gary.daemon.volumes.data_"))))"""
     loaded = subprocess.check_output([sys.executable, "-c", code], text=True)
-    assert loaded == "['gary.volumes.base', 'gary.volumes.replication', 'gary.volumes.replication.snapshots']\n"
+    assert loaded == f"{[f'gary.volumes.{it}' for it in ('base', 'errors', 'replication', 'replication.snapshots')]}\n"
 
 
 async def test_a_stage_that_other_users_can_enter_is_not_used(target: Host) -> None:
