@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from gary.core.io.snapshot_requests import DeleteSnapshots, OpenStore
+from gary.core.io.snapshot_requests import OpenStore
 from gary.volumes import paths
 from gary.volumes.replication import store_disks
 from gary.volumes.replication.store_directory import DATA
@@ -106,11 +106,12 @@ async def test_a_kernel_that_would_warn_at_each_commit_goes_without_the_order(
 
 @pytest.mark.soak
 async def test_each_snapshot_during_continuous_commits_holds_an_intact_git_repository(home: StoreHost) -> None:
-    corrupt = 0
+    """The checks come after the commits. Otherwise the repository grows during each, and the next takes longer."""
+    names, corrupt = list(map(str, range(100))), 0
     with writing(await home.create_live(), _COMMITS):
-        for name in map(str, range(100)):
+        for name in names:
             await home.take(name)
-            fsck = ["git", "-C", home.directory.snapshot(name) / DATA, "fsck", "--no-dangling"]
-            corrupt += bool(subprocess.run(fsck, capture_output=True, check=False).returncode)  # noqa: ASYNC221
-            await home.ask(DeleteSnapshots(STORE, (name,)))
+    for name in names:
+        fsck = ["git", "-C", home.directory.snapshot(name) / DATA, "fsck", "--no-dangling"]
+        corrupt += bool(subprocess.run(fsck, capture_output=True, check=False).returncode)  # noqa: ASYNC221
     assert corrupt == 0
