@@ -236,6 +236,23 @@ def test_a_late_purge_leaves_the_data_of_a_later_deploy(later):
     assert runs_on(home) == written != set()
 
 
+@pytest.mark.long
+def test_a_host_that_fails_during_the_purge_brings_no_data_into_the_next_deploy():
+    cluster = start()
+    home = home_of(cluster)
+    first, *rest = others(cluster, home)
+    id = first.agent.here.enrolment.id_of("shop")
+    cluster.post(first, "purge", {"app": "shop", "timeout_s": 5})
+    assert cluster.run_until(lambda: id in first.agent.here.tombstones.purges, 5.0, 0.0001)
+    cluster.cut(home)
+    cluster.run(30.0)
+    assert all(host.agent.here.tombstones.awaits(id, home.node) for host in (first, *rest))
+    deployed_s = cluster.clock.now
+    assert cluster.deploy(rest[0], PLAIN, new_data=True).error is None
+    cluster.heal()
+    assert cluster.run_until(lambda: is_clean(cluster, deployed_s) and is_whole(cluster, first), 150.0, 1.0)
+
+
 @pytest.mark.parametrize("seed", [*map(long, range(2)), *map(soak, range(2, 40))])
 def test_random_faults_during_a_purge_leave_exactly_the_later_deploys_data(seed):
     rng = random.Random(seed)

@@ -107,6 +107,8 @@ class Purger:
         self._pauses: dict[NodeId, Future[float]] = {}
         """The hosts that have a task, each with its latest pause."""
         self._reported: dict[DeploymentId, str] = {}
+        self._finished: dict[DeploymentId, set[NodeId]] = {}
+        """The other hosts that have carried out each unfinished purge at this node's request."""
 
     def advance(self) -> None:
         here = self._node
@@ -143,10 +145,23 @@ class Purger:
                     if (current := here.tombstones.purges.get(id)) and current.instances == purge.instances:
                         here.persist([here.tombstones.end_purge(id, node)])
                         here.evaluate(id)
+                        self._finished.setdefault(id, set()).update({node} - {here.node})
             if self._due(node):
                 pause = self._pauses[node] = here.tasks.sleep(pause_s := RETRY.after(pause_s))
                 await pause
         del self._pauses[node]
+        self._finished = {id: hosts for id, hosts in self._finished.items() if id in here.tombstones.purges}
+        self._announce_loss(node)
+
+    def _announce_loss(self, node: NodeId) -> None:
+        """Repeat the purges that ``node`` has not finished on the hosts that were asked before it was known to be down.
+
+        Otherwise they would let it into a later deploy, with its old document and data.
+        """
+        here = self._node
+        if uninformed := {id: hosts for id in self._due(node) if (hosts := self._finished.pop(id, None))}:
+            here.persist([here.tombstones.add_purge(id, Purge(hosts=frozenset(uninformed[id]))) for id in uninformed])
+            self.advance()
 
     async def _ask(self, node: NodeId, id: DeploymentId, purge: Purge) -> None:
         """The host also learns which hosts are down, so that any node can tell those when they return."""
