@@ -113,8 +113,12 @@ class DataCopies:
         return Ticket(PORT, host.name, secret)
 
     def _prepare(self, host: Host, request: PrepareCopy) -> Steps[None]:
+        """A real host that drops the copy meanwhile waits for this request, and then removes its staging area."""
+        host.data.preparing.add(request.copy)
         yield from self._engine(host)
         self._check_destinations(host, request)
+        if request.copy not in host.data.preparing:
+            return
         staged = host.data.staged.setdefault(request.copy, Staged(request))
         staged.request = request
         for key in _placed(host, request):
@@ -190,6 +194,7 @@ class DataCopies:
         data = host.data
         data.staged = {copy: staged for copy, staged in data.staged.items() if copy in request.copies}
         data.offers = {secret: offer for secret, offer in data.offers.items() if offer[0].copy in request.copies}
+        data.preparing &= request.copies
         data.held = request.held
         yield 0.0
 

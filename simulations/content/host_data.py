@@ -70,6 +70,7 @@ class HostData:
 
     - ``owners``: the deployment for which each was created. ``users``: what each container mounts, by container name.
     - ``staged``: the copies that this host is receiving. ``offers``: its tickets, each with the agent's ``life``.
+    - ``preparing``: the copies for which a staging area was requested, and that have not been dropped since.
     - ``received``: for data that a switch has put in place, the ID of the copy. ``set_aside``: what it replaced.
     - ``held``: the slots whose volumes may stay protected from a prune, with their deployments.
     - ``stores``: the replicated data. ``snapshot_offers``: its tickets, each with the agent's ``life``.
@@ -81,6 +82,7 @@ class HostData:
     owners: dict[str, DeploymentId] = field(default_factory=dict)
     users: dict[str, frozenset[str]] = field(default_factory=dict)
     staged: dict[str, Staged] = field(default_factory=dict)
+    preparing: set[str] = field(default_factory=set)
     offers: dict[str, tuple[OfferData, int]] = field(default_factory=dict)
     received: dict[str, str] = field(default_factory=dict)
     set_aside: list[Contents] = field(default_factory=list)
