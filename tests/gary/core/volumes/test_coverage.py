@@ -48,7 +48,8 @@ def covered(spec: Spec, old: Spec | None = None, *, exist: bool = True) -> Cover
         *((path, HEAL, HEAL) for path in ("/", "/etc/localtime", "/usr/bin/docker", "/tmp/x", "/run/docker.sock")),
     ],
 )
-def test_a_path_is_replicated_only_if_it_is_the_services_own(source: str, if_present: str, if_absent: str) -> None:
+def test_a_path_is_replicated_only_if_it_is_the_services_own(source, if_present, if_absent, monkeypatch) -> None:
+    monkeypatch.chdir(Path(__file__).parent)  # The parent of the checkout may be a system directory, such as /tmp.
     for exist, mode in ((True, if_present), (False, if_absent)):
         coverage = covered(parse(TOP, a=service(f"{source}:/d")), exist=exist)
         assert settings(coverage.spec) == {"a": (DEFAULT if mode is FAILOVER else None, mode)}
