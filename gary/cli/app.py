@@ -92,7 +92,7 @@ def gary(
         hint = "to use a cluster from this machine, pass --host ssh://USER@HOST to the other commands"
         fail(BAD_INPUT, [f"the {context.invoked_subcommand} command needs Linux"], hint)
     if context.invoked_subcommand in _LOCAL_COMMANDS and sys.version_info >= (3, 15):
-        hint = "run 'pipx reinstall gary --python 3.14 --fetch-missing-python', or 'uv tool upgrade gary --python 3.14'"
+        hint = "run 'pipx reinstall --python 3.14 --fetch-missing-python gary', or 'uv tool upgrade --python 3.14 gary'"
         fail(BAD_INPUT, [f"the {context.invoked_subcommand} command needs Python 3.11 to 3.14"], hint)
     if hosts:
         context.with_resource(suggesting(shell_command("gary --host {}", ",".join(hosts))))

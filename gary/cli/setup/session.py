@@ -30,6 +30,7 @@ from gary.cli.terminal import (
 )
 from gary.model.errors import CommandError, ErrorCode, GaryError
 from gary.system.default_paths import CONTEXT_VARIABLE, HOST_VARIABLE
+from gary.text.shell_commands import shell_command
 
 T = TypeVar("T")
 
@@ -94,7 +95,8 @@ class Session(contextlib.ExitStack):
                 return
         if variable:
             message = f"cannot tell which cluster you mean: {variable} is set, but the context is {self.context}"
-            hint = f"to use the hosts of that context, add --context {self.context}; for another cluster, name its own"
+            option = shell_command("--context {}", self.context)
+            hint = f"to use the hosts of that context, add {option}; for another cluster, name its own"
             raise BadInput(message, hint=hint)
 
     @property
