@@ -353,7 +353,7 @@ class Service:
     - ``hostname``: may contain the templates of ``gary.spec.templates``.
     - ``pin``: the exact image that ``image`` resolved to at deploy time.
     - ``edition``: represents that image in the fingerprint if the containers are older than the pin. It is the identity
-      of an earlier pin of the same image, or ``UNPINNED``.
+      of an earlier pin of the same image, or ``UNPINNED``. Without a pin, that lets the members pin what they run.
     - ``files``: the secrets and configs, sorted by target.
     - ``replicate``: how the data that the service writes is copied to other hosts, or None if it is not.
     - ``group``: replicated services with the same ``group_name`` have one home and one snapshot. A deploy fills it in.

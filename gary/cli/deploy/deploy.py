@@ -175,7 +175,6 @@ def deploy(
     from gary.cli.deploy.skipped_services import check_none_is_deployed
     from gary.cli.deploy.unsaved_data import with_unsaved_data_warnings
     from gary.cli.images.drill_builds import with_own_tags
-    from gary.cli.images.found_images import pin_found_images
     from gary.cli.images.local_artifacts import prepare_artifacts
     from gary.cli.images.moved_tags import deploy_checking_tags, images_to_keep
     from gary.cli.uploads.deploy_bundle import create_bundle
@@ -261,8 +260,6 @@ def deploy(
                     RETRY_ADVICE, f"To retry, fix the file and run: {choice.deploy_command(flags)}"
                 )
             wait_and_report(client(context), answer, timeout_s, as_json, advice)
-            if answer["created"] and planned is None and not selected:
-                pin_found_images(client(context), found, answer, timeout_s)
             edits.print_missing(answer)
         else:
             if not dry_run:

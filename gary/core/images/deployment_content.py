@@ -23,6 +23,7 @@ from gary.core.images.artifacts import (
     services_to_store,
 )
 from gary.core.images.blobs import blobs_of
+from gary.core.images.found_images import FoundImages, unresolved
 from gary.core.images.node_interface import ContentNode
 from gary.core.images.pull_and_fetch_retries import Download, Want
 from gary.core.images.spare_copies import Copies
@@ -48,6 +49,7 @@ class DeploymentContent:
         self._node = here
         self._deployment = deployment
         self._copies = Copies(here, deployment)
+        self._found: FoundImages | None = None
         self._artifacts: tuple[Artifact, ...] = ()
         self._state = State()
         self._live_members: dict[NodeId, int] = {}
@@ -84,6 +86,7 @@ class DeploymentContent:
                 self.items[key] = Download(self._node, self._deployment, content, display_name)
             self.items[key].content, self.items[key].display_name = content, display_name
         if state.effective != before.effective:
+            self._found = FoundImages(self._node, self._deployment) if unresolved(self._deployment.state) else None
             self._copies.count_again()
             for item in self.items.values():
                 item.reset_failures()
@@ -127,6 +130,8 @@ class DeploymentContent:
 
     def consider(self) -> None:
         """Start fetching the missing images and files."""
+        if self._found is not None:
+            self._found.consider()
         if self._state.is_removed or not self.items:
             self.close()
             return

@@ -44,8 +44,9 @@ def test_an_image_that_only_another_host_has_is_copied_by_the_first_deploy(hosts
     (first, owner), image = nodes, fresh_image(1000)
     image.give_to(owner, "elsewhere:1")
     hosts.deploy(first, application(1, name="found", image="elsewhere:1"))
-    (status,) = first.agent.gary("status", "found")["slots"]
-    assert (status["node_name"], status["restarts"]) == (owner.name, 0)
+    (container,) = owner.running()
+    hosts.eventually(lambda: first.agent.gary("status", "found")["images"], 30, "the image is pinned")
+    assert owner.running() == [container]
     assert first.agent.run("drain", owner.name, "--timeout", "30").exit_code == 0
     assert images_running([first]) == [image.top]
     first.agent.run("undrain", owner.name)

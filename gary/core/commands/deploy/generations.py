@@ -34,6 +34,7 @@ from gary.core.deployments.scheduling.assignment import resilience
 from gary.core.deployments.volumes.chosen_locations import record_locations
 from gary.core.deployments.volumes.home_records import assign_found
 from gary.core.deployments.volumes.missing_mount_directories import without_used_directories
+from gary.core.images.found_images import unresolved
 from gary.core.tasks import TimedOut
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import DeploymentId, Generation, Slot, next_clock
@@ -71,7 +72,12 @@ async def create(
     operator = parse_credential(command) if command.arguments.get("operator") and not command.operator else None
     document = first_document(here, id, spec, operator, seeding, take_over, command, hostnames)
     deployment, change = store_new(here, id, document)
-    return await _when_durable(here, deployment, change, planned, command)
+    return await _when_durable(here, deployment, change, _stamped_until_pinned(planned, deployment.state), command)
+
+
+def _stamped_until_pinned(answer: DeployReply, state: State) -> DeployReply:
+    """A client that waits for the generation's number would take a later pin for another deploy."""
+    return {**answer, "stamp": status_json.current_stamp(state)} if unresolved(state) else answer
 
 
 def first_document(
@@ -171,6 +177,7 @@ async def update(
         return {**planned, "notes": planned["notes"] + await disk_notes(here, deployment, spec)}
     # A repeated command finds its own earlier change in memory, even if the disk has refused it.
     may_be_unsaved = state.effective.author == here.node and deployment.sync.unwritten
+    planned = _stamped_until_pinned(planned, state)
     if not (is_new or may_be_unsaved):
         return planned
     if not is_new:

@@ -38,6 +38,7 @@ from gary.core.images.io_requests import Find, IssueTicket
 from gary.core.images.tickets import TicketOwner
 from gary.model.errors import ErrorCode
 from gary.model.identity import service_of
+from gary.model.image_pins import UNPINNED
 from gary.protocol import operations as ops
 from gary.spec import Origin, Partition, Pin, RuntimeName, Service, Spec, limits, pin_from_json, pin_to_json
 from gary.spec.pinning import former_pin
@@ -226,6 +227,7 @@ class _Resolution:
         for service, resolved in results.items():
             self._notes.update(resolved.notes)
             if (pin := resolved.pin) is None:
+                self._services[service] = {"edition": UNPINNED}
                 continue
             for known in filter(None, (self._client_images.get(name), pin)):
                 if known.volumes is not None:

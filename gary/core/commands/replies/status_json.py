@@ -16,7 +16,7 @@ from gary.core.commands.replies.shared_resource_json import network
 from gary.core.commands.replies.slot_json import limit_unassigned, missing, slot_rows
 from gary.core.deployments.documents.members import MemberRole
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.generations.releases import mixed_versions
+from gary.core.deployments.generations.releases import PIN, mixed_versions
 from gary.core.deployments.scheduling.assignment import (
     assignments,
     current_assignments,
@@ -88,7 +88,7 @@ def status(
         "name": state.name,
         "id": deployment,
         "generation": state.number(state.effective),
-        "stamp": stamp(state.effective),
+        "stamp": current_stamp(state),
         "services": [
             {
                 "name": service.name,
@@ -149,6 +149,17 @@ def status(
 def stamp(generation: Generation) -> str:
     """Return a unique ID for a generation (deploy), since two concurrent deploys can get the same number."""
     return f"{generation.clock}-{generation.author}"  # The instance ID is omitted: it is secret.
+
+
+def current_stamp(state: State) -> str:
+    """Return the stamp of the current update. A generation that only pins images does not replace that update."""
+    generation = state.effective
+    assert generation is not None
+    while (record := state.history.get(generation)) and record.cause.action == PIN:
+        if record.replaces is None or record.replaces.order >= generation.order:
+            break
+        generation = record.replaces
+    return stamp(generation)
 
 
 def claim_commands(state: State) -> set[str]:

@@ -26,7 +26,7 @@ class Outcome(StrEnum):
 class Cause:
     """Why a generation was written.
 
-    - ``action``: the command, ``automatic rollback``, ``secret``, or ``access`` for a secret's new token.
+    - ``action``: the command, ``automatic rollback``, ``pin``, ``secret``, or ``access`` for a secret's new token.
     - ``host``: the name of the node on which the command was given. ``at_s``: Unix time on the author.
     - ``operator``: the public key of whoever gave the command, in hex, if the author knows it.
     """

@@ -19,9 +19,10 @@ from gary.model.identity import Generation
 from gary.spec import Spec
 
 AUTOMATIC_ROLLBACK: Final = "automatic rollback"
+PIN: Final = "pin"
 PROVEN_S: Final = 600
 """A release in which something has failed counts as working only if it has run well for this long, before or after."""
-_CONTINUING: Final = (*COMMANDS, MERGE, "access", AUTOMATIC_ROLLBACK)
+_CONTINUING: Final = (*COMMANDS, MERGE, "access", PIN, AUTOMATIC_ROLLBACK)
 _RETRIES: Final = ("restart", "start")
 
 Release = Sequence[Generation]
