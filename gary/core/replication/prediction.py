@@ -24,7 +24,7 @@ class Obstacle(Enum):
     NO_COPY = "no copy of its data survives"
     UNCOPIED = "some of its data is not copied"
     HELD = "partition: hold waits for its host"
-    ONLY_VOTER = "its host is its only voter, and a failover needs three"
+    ONLY_VOTER = "it has fewer than the three hosts that a failover needs"
     NO_MAJORITY = "too few of its voters survive"
     TOO_OLD = "no surviving copy is recent enough"
     NO_ABLE_HOLDER = "no node with a copy could run it"

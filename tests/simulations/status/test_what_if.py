@@ -169,7 +169,7 @@ def test_all_commands_agree_when_three_hosts_become_two():
 
     cluster.answer(leaver, "leave")
     cluster.run(5.0)
-    assert "web/1 stays down: its host is its only voter" in loss_lines(call, "shop")[0]
+    assert "web/1 stays down: it has fewer than the three hosts" in loss_lines(call, "shop")[0]
     assert "cannot fail over yet: if n" in host_loss_lines(with_present_outcomes(call, first))[1]
     for mode in (Partition.FAILOVER, Partition.HOLD):
         assert "add a third machine" in host_loss_lines(plan(cluster, database(mode)))[1]
