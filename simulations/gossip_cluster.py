@@ -134,7 +134,7 @@ class Swarm:
         self.agents: list[Agent] = []
         self.rng = random.Random(f"{seed}/network")
         self.seed = seed
-        self._delay_s = delay_s
+        self.delay_s = delay_s
         self._read_s = read_s
         self._told = told
         self._heap: list[tuple[float, int, int, Agent | None, object]] = []
@@ -321,7 +321,7 @@ class Swarm:
             self.overheard(agent, send)
         target = self._by_address.get(send.peer.address) if send.peer.address else self._connected(send.peer.node)
         random_ = self.rng.random
-        low, high = self._delay_s
+        low, high = self.delay_s
         when = self.now + low + (high - low) * random_()
         if agent.is_silent or (target is not None and self._is_cut(agent, target)):
             return

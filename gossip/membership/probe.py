@@ -224,6 +224,8 @@ class Prober:
         """Probe the next member, and schedule the following probe."""
         period_s = self._config.probe_period_s(self._membership.size)
         self._choose_schedule(period_s, now)
+        if len(self._membership.live_others) > self._config.probe_subset:
+            self._round_trips.expire(self._rotation.subset, now)
         node = self._shared.take(now) if self._shared else self._rotation.next()
         delay_s = self._shared.next_at - now if self._shared else self._health.scaled(period_s)
         self._outbox.arm(TimerKind.PROBE, delay_s)

@@ -14,6 +14,7 @@ as long as the peer keeps responding, up to 15 s, and a request's timeout grows 
 from __future__ import annotations
 
 import math
+from collections.abc import Container
 from dataclasses import dataclass
 from typing import Final
 
@@ -24,6 +25,8 @@ _LOWEST_PERIOD_S: Final = 300.0
 # window, and for a refutation through a queue that fills up suddenly.
 _LOWEST_MARGIN: Final = 4.0
 _SMOOTHED_MARGIN: Final = 1.25
+_UNUSED_S: Final = 15.0
+"""How often to look for slow estimates that no ping has tested for this long."""
 _STRETCH_MAX: Final = 10.0
 _SLOW_STRETCH: Final = 6.0
 
@@ -45,7 +48,7 @@ class _Path:
         self.unanswered: dict[int, float] = {}
         self.samples_s: list[float] = []
         self.lowest_s = self.lowest_before_s = math.inf
-        self.period_ends_at = -math.inf
+        self.period_ends_at = self.pinged_at = -math.inf
         self.estimate: RoundTrip | None = None
 
 
@@ -56,6 +59,7 @@ class RoundTrips:
         self._probe_timeout_s = probe_timeout_s
         self._paths: dict[str, _Path] = {}
         self._typical_s: float | None = None
+        self._expire_at = -math.inf
         self.slow: set[str] = set()
         """The members that are expected to answer late, whatever their samples say."""
         self.are_all_slow = False
@@ -65,7 +69,7 @@ class RoundTrips:
         path = self._paths.get(node)
         if path is None:
             path = self._paths[node] = _Path()
-        path.unanswered[sequence] = now
+        path.unanswered[sequence] = path.pinged_at = now
         if len(path.unanswered) > _UNANSWERED_MAX:
             del path.unanswered[next(iter(path.unanswered))]
 
@@ -92,6 +96,20 @@ class RoundTrips:
         self._typical_s = None
         self.slow.discard(node)
 
+    def expire(self, probed: Container[str], now: float) -> None:
+        """Drop the slow estimates that nothing renews, because their members are not among the regularly ``probed``.
+
+        Otherwise a short overload would delay the detection of such a member's death until it is probed again.
+        """
+        if now < self._expire_at:
+            return
+        self._expire_at = now + _UNUSED_S
+        for node, path in list(self._paths.items()):
+            is_slow = path.estimate is not None and _needed_s(path.estimate) > self._probe_timeout_s
+            if is_slow and path.pinged_at + _UNUSED_S <= now and node not in probed:
+                del self._paths[node]
+                self._typical_s = None
+
     def to(self, node: str) -> RoundTrip | None:
         """Return the round-trip time to ``node``, or None if it has not answered a ping yet."""
         path = self._paths.get(node)
@@ -103,10 +121,7 @@ class RoundTrips:
         Without a sample, the path is taken to be like the median one of the other members.
         """
         estimate = self.to(node)
-        if estimate is None:
-            needed_s = _LOWEST_MARGIN * self._typical_lowest_s()
-        else:
-            needed_s = max(_LOWEST_MARGIN * estimate.lowest_s, _SMOOTHED_MARGIN * estimate.smoothed_s)
+        needed_s = _LOWEST_MARGIN * self._typical_lowest_s() if estimate is None else _needed_s(estimate)
         least = _SLOW_STRETCH if self.are_all_slow or node in self.slow else 1.0
         return min(_STRETCH_MAX, max(least, needed_s / self._probe_timeout_s))
 
@@ -116,3 +131,7 @@ class RoundTrips:
             lowest_s = sorted(path.estimate.lowest_s for path in self._paths.values() if path.estimate is not None)
             self._typical_s = lowest_s[len(lowest_s) // 2] if lowest_s else 0.0
         return self._typical_s
+
+
+def _needed_s(estimate: RoundTrip) -> float:
+    return max(_LOWEST_MARGIN * estimate.lowest_s, _SMOOTHED_MARGIN * estimate.smoothed_s)

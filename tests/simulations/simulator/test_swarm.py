@@ -99,3 +99,14 @@ def test_a_cut_link_drops_frames_in_the_cut_direction() -> None:
     swarm.perform(first, first.swim.send(second.node, b"x", Lane.PROBE))
     swarm.run(0.01)
     assert second.bytes_received == received
+
+
+def test_an_earlier_overload_does_not_slow_the_detection_of_members_that_are_rarely_probed() -> None:
+    swarm = Swarm(SwimConfig(probe_subset=4), 1, delay_s=(0.3, 0.4))
+    swarm.form(12)
+    swarm.run(60.0)
+    swarm.delay_s = (0.0001, 0.001)
+    swarm.run(45.0)
+    victim, *others = swarm.agents
+    swarm.kill(victim)
+    assert swarm.run_until(lambda: all(len(each.swim.alive()) == len(others) for each in others), 5.0) is not None
