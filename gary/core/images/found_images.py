@@ -11,7 +11,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
-from gary.core.client.local_artifacts import inspected_in
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.documents.state import State
@@ -25,7 +24,7 @@ from gary.model.errors import CommandError
 from gary.model.identity import Generation, NodeId, service_of
 from gary.model.image_pins import UNPINNED, Pin
 from gary.protocol import operations as ops
-from gary.spec import RuntimeName, Service, SpecError
+from gary.spec import RuntimeName, Service, SpecError, pin_from_json
 from gary.spec.pinning import is_same_image
 
 ASK_WAIT_S: Final = 10.0
@@ -79,7 +78,7 @@ class FoundImages:
         tasks, arguments = self._node.tasks, {"deployment": self._deployment.id, "name": name}
         try:
             replies = await tasks.all_of({n: tasks.call(n, ops.ASK_ENGINE, arguments, ASK_WAIT_S) for n in nodes})
-            first, *others = (inspected_in(replies[node]) for node in nodes)
+            first, *others = (pin_from_json(pin) if (pin := replies[n].get("pin")) else None for n in nodes)
         except (CommandError, SpecError):
             return None
         return first if first and all(other and is_same_image(first, other) for other in others) else None

@@ -162,7 +162,7 @@ def test_all_commands_agree_when_three_hosts_become_two():
     assert "web will no longer fail over" in warning_lines(plan(cluster, database(Partition.HOLD)))[0]
     for host in (home, leaver):
         (warning,) = removal_warnings(caller(cluster, host), None)
-        assert warning.startswith(f"without {host.name}, the loss of a host can stop shop/web: its host is its only")
+        assert warning.startswith(f"without {host.name}, the loss of a host can stop shop/web: it has fewer")
     facts = facts_of(cluster)
     shell = SimpleNamespace(gary=lambda _, *ids: facts.protection_without(facts.lost_nodes(ids, ())) | {"left_out": []})
     assert protection_warnings([SimpleNamespace(shell=shell, facts=SimpleNamespace(agent=leaver))]) == [warning]
