@@ -44,14 +44,16 @@ class FoundImages:
         self._node = here
         self._deployment = deployment
         self._asked_at_s = -math.inf
+        self._answered_for: object = None
+        """The promises at the last complete answer. While they stay, asking again would tell nothing new."""
 
     def consider(self) -> None:
         here, state = self._node, self._deployment.state
-        if here.clock.now < self._asked_at_s + RETRY_S:
+        if here.clock.now < self._asked_at_s + RETRY_S or state.promises == self._answered_for:
             return
         own = {name: nodes for name, nodes in _runners(state).items() if nodes[0] == here.node}
         if own and self._is_settled():
-            self._asked_at_s = here.clock.now
+            self._asked_at_s, self._answered_for = here.clock.now, state.promises
             here.tasks.start(self._pin(own))
 
     def _is_settled(self) -> bool:
@@ -70,7 +72,9 @@ class FoundImages:
         pins = {
             each.name: pin for each in unresolved(state) if (pin := found.get(each.image)) and self._fits(each, pin)
         }
-        if pins and self._is_settled():
+        if not self._is_settled():
+            self._answered_for = None
+        elif pins:
             self._write(pins)
 
     async def _common_image(self, name: str, nodes: Sequence[NodeId]) -> Pin | None:
@@ -80,6 +84,7 @@ class FoundImages:
             replies = await tasks.all_of({n: tasks.call(n, ops.ASK_ENGINE, arguments, ASK_WAIT_S) for n in nodes})
             first, *others = (pin_from_json(pin) if (pin := replies[n].get("pin")) else None for n in nodes)
         except (CommandError, SpecError):
+            self._answered_for = None
             return None
         return first if first and all(other and is_same_image(first, other) for other in others) else None
 

@@ -63,11 +63,13 @@ def stays_unpinned(cluster: Cluster, spec: Spec) -> bool:
     return not cluster.run_until(lambda: pinned(cluster) is not None, 120.0)
 
 
-def test_hosts_that_run_different_images_keep_them() -> None:
+def test_hosts_that_run_different_images_keep_them_and_stop_asking() -> None:
     cluster = with_image_on_last_host(cluster_of(3, 1))
     cluster.hosts[1].engine.gain_image("img")
     cluster.transfer_service.give(cluster.hosts[1], "img", TWO)
     assert stays_unpinned(cluster, app(2, replicas_per_node_max=1))
+    cluster.transfer_service.give(cluster.hosts[1], "img", ONE)
+    assert not cluster.run_until(lambda: pinned(cluster) is not None, 300.0)
 
 
 def test_a_pin_does_not_exclude_the_hosts_of_another_platform() -> None:
