@@ -117,12 +117,15 @@ def explain_ctrl_c(message: str, app: str) -> Iterator[None]:
         raise
 
 
-def wait_for_replication(client: Client, answer: DeployReply, timeout_s: float) -> None:
+def wait_for_replication(client: Client, answer: DeployReply, timeout_s: float, *, is_running: bool = False) -> None:
+    """``is_running``: the replicas run, so the members can pin the images that the deploy could not resolve."""
     from gary.cli.images.copies_wait import wait_for_copies
 
-    if answer.get("has_large_files") or any(image["origin"] != "public" for image in answer.get("images", ())):
+    awaits_pin = is_running and bool(answer.get("has_unresolved_images"))
+    is_private = any(image["origin"] != "public" for image in answer.get("images", ()))
+    if awaits_pin or is_private or answer.get("has_large_files"):
         with explain_ctrl_c("interrupted; the deploy continues in the cluster", answer["name"]):
-            wait_for_copies(client, answer, timeout_s)
+            wait_for_copies(client, answer, timeout_s, awaits_pin=awaits_pin)
 
 
 def wait_and_report(
@@ -142,7 +145,7 @@ def wait_and_report(
         wait = partial(wait, narrowed=partial(narrowed, client, answer))
     with explain_ctrl_c("interrupted; the deploy continues in the cluster", name):
         status = wait(client, name, answer["generation"], timeout_s)
-    wait_for_replication(client, answer, timeout_s - (time.monotonic() - started))
+    wait_for_replication(client, answer, timeout_s - (time.monotonic() - started), is_running=True)
     warn_about_networks(status)
     for line in (*replica_warnings(status), *copy_warnings(client, name, status)):
         print_stderr(line)

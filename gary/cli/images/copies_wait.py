@@ -24,19 +24,23 @@ from gary.text.shell_commands import shell_command
 if TYPE_CHECKING:
     from gary.protocol.replies.deploy import DeployReply
 
+PIN_WAIT_S = 3.0
+"""The members pin a running image at once. If they have different ones, they never do."""
+
 
 def wait_for_copies(
     client: Client,
     deployed: DeployReply,
     timeout_s: float,
     *,
+    awaits_pin: bool = False,
     clock: Callable[[], float] = time.monotonic,
     sleep: Callable[[float], None] = time.sleep,
 ) -> None:
     """Poll the status until the deploy's images and large files are stored on enough nodes.
 
     ``deployed`` is the agent's response to the deploy. Raises ``NotConverged`` with the reasons after ``timeout_s``, or
-    earlier if copying makes no progress.
+    earlier if copying makes no progress. ``awaits_pin``: a next generation may add images.
     """
     app, started = deployed["name"], clock()
     watch = DeployWatch(deployed["generation"], timeout_s, started, deployed.get("stamp"))
@@ -47,6 +51,10 @@ def wait_for_copies(
         status = status_or_error(client, app)
         if not isinstance(status, GaryError):
             lacking = under_replicated(status)
+            is_early = awaits_pin and clock() - started < min(PIN_WAIT_S, timeout_s)
+            if is_early and not watch.is_later(status["generation"]):
+                sleep(POLL_INTERVAL_S)
+                continue
             if not lacking and (watch.is_awaited(status) or watch.is_later(status["generation"])):
                 return
             lines = list(map(replication_line, lacking))

@@ -68,6 +68,8 @@ def _try_deploy(router: Router, name: str, arguments: Mapping[str, Any], cargo: 
     answer = with_remarks(answer, [*resolved["notes"], *notes], [*resolved.get("warnings", ()), *warnings])
     if pinned := {entry["image"]: entry["pin"]["origin"] for entry in spec["services"].values() if "pin" in entry}:
         answer["images"] = [{"name": image, "origin": pinned[image]} for image in sorted(pinned)]
+    if any("pin" not in added for added in resolved["services"].values()):
+        answer["has_unresolved_images"] = True
     if "moved_tags" in resolved:
         answer["moved_tags"] = resolved["moved_tags"]
     return with_network_remarks(answer, spec, present)

@@ -24,7 +24,7 @@ class Obstacle(Enum):
     NO_COPY = "no copy of its data survives"
     UNCOPIED = "some of its data is not copied"
     HELD = "partition: hold waits for its host"
-    ONLY_VOTER = "it has fewer than the three hosts that a failover needs"
+    ONLY_VOTER = "too few hosts are left for a failover, which needs three"
     NO_MAJORITY = "too few of its voters survive"
     TOO_OLD = "no surviving copy is recent enough"
     NO_ABLE_HOLDER = "no node with a copy could run it"

@@ -110,6 +110,7 @@ class DeployDetails(TypedDict, total=False):
     images: list[PinnedImage]
     moved_tags: list[MovedTag]
     has_large_files: bool
+    has_unresolved_images: bool
 
 
 @final

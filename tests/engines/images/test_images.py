@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from gary.cli.images.images_output import under_replicated
 from tests.engines.applications import SLEEP, application
 from tests.engines.dockers import CLASSIC, INSTALLED, also_on
 from tests.engines.engines import ARCHITECTURE, request
@@ -44,9 +45,8 @@ def test_an_image_that_only_another_host_has_is_copied_by_the_first_deploy(hosts
     (first, owner), image = nodes, fresh_image(1000)
     image.give_to(owner, "elsewhere:1")
     hosts.deploy(first, application(1, name="found", image="elsewhere:1"))
-    (container,) = owner.running()
-    hosts.eventually(lambda: first.agent.gary("status", "found")["images"], 30, "the image is pinned")
-    assert owner.running() == [container]
+    assert [row["action"] for row in first.agent.gary("history", "found")["generations"]] == ["pin", "deploy"]
+    assert not under_replicated(first.agent.gary("status", "found"))
     assert first.agent.run("drain", owner.name, "--timeout", "30").exit_code == 0
     assert images_running([first]) == [image.top]
     first.agent.run("undrain", owner.name)

@@ -162,14 +162,14 @@ def test_all_commands_agree_when_three_hosts_become_two():
     assert "web will no longer fail over" in warning_lines(plan(cluster, database(Partition.HOLD)))[0]
     for host in (home, leaver):
         (warning,) = removal_warnings(caller(cluster, host), None)
-        assert warning.startswith(f"without {host.name}, the loss of a host can stop shop/web: it has fewer")
+        assert warning.startswith(f"without {host.name}, the loss of a host can stop shop/web: too few hosts")
     facts = facts_of(cluster)
     shell = SimpleNamespace(gary=lambda _, *ids: facts.protection_without(facts.lost_nodes(ids, ())) | {"left_out": []})
     assert protection_warnings([SimpleNamespace(shell=shell, facts=SimpleNamespace(agent=leaver))]) == [warning]
 
     cluster.answer(leaver, "leave")
     cluster.run(5.0)
-    assert "web/1 stays down: it has fewer than the three hosts" in loss_lines(call, "shop")[0]
+    assert "web/1 stays down: too few hosts are left" in loss_lines(call, "shop")[0]
     assert "cannot fail over yet: if n" in host_loss_lines(with_present_outcomes(call, first))[1]
     for mode in (Partition.FAILOVER, Partition.HOLD):
         assert "add a third machine" in host_loss_lines(plan(cluster, database(mode)))[1]

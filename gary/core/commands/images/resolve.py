@@ -202,6 +202,8 @@ class _Resolution:
             elif not found.is_built and (moved := moved_tag(self._state, service, results[service.name], earlier)):
                 self._moved_tags[service.name] = moved
         self._record(name, results)
+        if requests[0].hosts:  # Otherwise no engine could have the image.
+            self._services |= {service: {"edition": UNPINNED} for service, each in results.items() if not each.pin}
         users: dict[Image, list[str]] = {}
         for request in requests:
             service, pin = request.service, results[request.service.name].pin
@@ -227,7 +229,6 @@ class _Resolution:
         for service, resolved in results.items():
             self._notes.update(resolved.notes)
             if (pin := resolved.pin) is None:
-                self._services[service] = {"edition": UNPINNED}
                 continue
             for known in filter(None, (self._client_images.get(name), pin)):
                 if known.volumes is not None:

@@ -228,6 +228,20 @@ def test_waiting_for_image_copies_continues_during_transfers_and_stops_on_a_last
         wait(held_by("a", reason="b: the disk is full"))
 
 
+def test_a_deploy_waits_for_a_late_pin_and_its_copies_but_not_for_ever(
+    agent: AgentDouble, commands: PreparedCommands, operator_key: Path
+) -> None:
+    def polls(*statuses: object) -> int:
+        commands.answers, before = {"status": list(statuses)}, len(commands.given)
+        client, clock = Client(agent.socket_path, operator_key), itertools.count(step=0.1).__next__
+        wait_for_copies(client, DEPLOYED, 1000, awaits_pin=True, clock=clock, sleep=lambda _: None)
+        return len(commands.given) - before
+
+    pinned = {"generation": DEPLOYED["generation"] + 1}
+    assert polls(WHOLE, WHOLE, held_by("a") | pinned, held_by("a", "b") | pinned) == 4
+    assert polls(*[WHOLE] * 100) < 40
+
+
 @pytest.mark.parametrize("content", ["image nginx", "path site"])
 def test_an_update_that_waits_for_its_image_is_not_stuck(content: str) -> None:
     slot = a_slot("web/1", "healthy", current=False, reason=f"before its update it waits for the {content}")
