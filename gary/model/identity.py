@@ -98,13 +98,17 @@ def rendezvous(key: str, nodes: Iterable[NodeId]) -> list[NodeId]:
 
     Every node computes the same order for the same set. Removing a node does not change the order of the others.
     """
-    return list(_rendezvous(key, tuple(nodes)))
+    given = tuple(nodes)
+    order = _remembered_order(hashlib.sha256(key.encode()).digest(), given)
+    if not order:
+        order[:] = sorted(given, key=lambda node: hashlib.blake2b(f"{key}\0{node}".encode(), digest_size=8).digest())
+    return list(order)
 
 
 @lru_cache(_RENDEZVOUS_CACHE_SIZE)
-def _rendezvous(key: str, nodes: tuple[NodeId, ...]) -> tuple[NodeId, ...]:
-    weights = {node: hashlib.blake2b(f"{key}\0{node}".encode(), digest_size=8).digest() for node in nodes}
-    return tuple(sorted(nodes, key=weights.__getitem__))
+def _remembered_order(key_digest: bytes, nodes: tuple[NodeId, ...]) -> list[NodeId]:
+    """Return the list that ``rendezvous`` fills once. The cache does not hold the keys, because they are names."""
+    return []
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 from enum import StrEnum
-from functools import lru_cache
 from typing import Final
 
 from gary.model import frozen_text
@@ -88,7 +87,6 @@ _DISPLAYED: Final = {
 }
 
 
-@lru_cache(maxsize=256)
 def code_of(reason: str) -> ReasonCode:
     """Return the code of a stored reason."""
     if reason in _EXACT:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import hashlib
 from dataclasses import replace
-from functools import lru_cache
 from typing import Final
 
 from gary.model.image_pins import UNPINNED
+from gary.spec.derived import derived
 from gary.spec.files import Payload
 from gary.spec.model import (
     Service,
@@ -28,7 +28,6 @@ NOT_IN_CONTAINER: Final = frozenset(
 """Service fields that do not affect the container itself, such as placement, replica counts and update policy."""
 
 _FINGERPRINT_CHARACTERS = 16
-_FINGERPRINT_CACHE_SIZE = 512
 
 
 def edition(service: Service) -> str:
@@ -36,7 +35,7 @@ def edition(service: Service) -> str:
     return service.edition or (UNPINNED if service.pin is None else service.pin.identity)
 
 
-@lru_cache(_FINGERPRINT_CACHE_SIZE)
+@derived
 def fingerprint(service: Service) -> str:
     """Return a short hash of all settings that define the service's containers. A new hash means they must be replaced.
 

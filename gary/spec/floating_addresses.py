@@ -28,18 +28,25 @@ def checked_address(written: str) -> str:
     return str(ip)
 
 
-@lru_cache(256)
+_ip_address = lru_cache(256)(ip_address)
+"""Errors are not cached, so it holds no other text than IP addresses."""
+
+
 def ip_of(address: str) -> IPv4Address | IPv6Address | None:
     """Return None for a DNS name."""
     try:
-        return ip_address(address)
+        return _ip_address(address)
     except ValueError:
         return None
 
 
-@lru_cache(256)
 def is_in_subnets(address: str, subnets: tuple[str, ...]) -> bool:
-    return (ip := ip_of(address)) is not None and any(ip in ip_network(subnet) for subnet in subnets)
+    return (ip := ip_of(address)) is not None and _is_in_subnets(ip, subnets)
+
+
+@lru_cache(256)
+def _is_in_subnets(ip: IPv4Address | IPv6Address, subnets: tuple[str, ...]) -> bool:
+    return any(ip in ip_network(subnet) for subnet in subnets)
 
 
 def needs_local_replica(service: Service) -> bool:

@@ -7,6 +7,7 @@ from enum import StrEnum
 
 from gary.model.image_pins import Pin
 from gary.spec.backups import Backup, BackupMethod, Restore
+from gary.spec.derived import Derivable, derived
 from gary.spec.files import File, Payload
 from gary.spec.limits import RESILIENCE_DEFAULT
 from gary.spec.replication import Replicate
@@ -321,7 +322,7 @@ class Dependency:
 
 
 @dataclass(frozen=True, slots=True)
-class Service:
+class Service(Derivable):
     """One service of an application. Lists are sorted, unless their order matters (command, mounts).
 
     - ``command``, ``entrypoint``: None keeps the image's value. ``()`` clears an entrypoint, but engines keep the
@@ -513,7 +514,7 @@ class NewDirectory:
 
 
 @dataclass(frozen=True, slots=True)
-class Spec:
+class Spec(Derivable):
     """The desired state of one application, or of a shared network (only ``networks``) or external secret (``value``).
 
     - ``services``: sorted by name.
@@ -541,10 +542,15 @@ class Spec:
 
     def service(self, name: str) -> Service | None:
         """Return the service called ``name``, or None if there is none."""
-        return next((service for service in self.services if service.name == name), None)
+        return _services_by_name(self).get(name)
 
     def shared(self, network: str) -> Network | None:
         """Return the settings of the network called ``network`` if it is shared with other applications, and None
         otherwise.
         """
         return next((entry for entry in self.networks if entry.name == network and entry.external_name), None)
+
+
+@derived
+def _services_by_name(spec: Spec) -> dict[str, Service]:
+    return {service.name: service for service in reversed(spec.services)}

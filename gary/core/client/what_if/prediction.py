@@ -9,7 +9,6 @@ from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
-from functools import lru_cache
 from typing import TYPE_CHECKING
 
 from gary.core.client.what_if.capacity import MEASURED, Demand, free_on, needs_of
@@ -36,7 +35,6 @@ if TYPE_CHECKING:
 
 NO_DATA = "it starts EMPTY, because it has no volume or bind mount to copy"
 _CONTESTED = "other replicas may take its place first"
-_SERVICES_REMEMBERED_MAX = 512
 
 
 class Outcome(StrEnum):
@@ -171,22 +169,14 @@ def fault_on(node: NodeId, facts: Suitability) -> Fitness:
     return _fitness(facts["faults"].get(node))
 
 
-@lru_cache(_SERVICES_REMEMBERED_MAX)
-def _service(
-    name: str,
-    cpus: float,
-    memory_bytes: int,
-    ports: tuple[tuple[int, str], ...],
-    per_node_max: int,
-    spread: tuple[str, ...],
-) -> Service:
+def _service(facts: ServiceFacts) -> Service:
     return Service(
-        name,
+        facts["name"],
         runtime=RuntimeName.ANY,
-        resources=Resources(reserve_cpus=cpus, reserve_memory_bytes=memory_bytes),
-        ports=tuple(Port(port, protocol, port) for port, protocol in ports),
-        replicas_per_node_max=per_node_max,
-        spread=spread,
+        resources=Resources(reserve_cpus=facts["cpus"], reserve_memory_bytes=facts["memory_bytes"]),
+        ports=tuple(Port(port, protocol, port) for port, protocol in _ports_of(facts)),
+        replicas_per_node_max=facts["per_node_max"],
+        spread=tuple(facts["spread"]),
     )
 
 
@@ -217,6 +207,7 @@ class _Application:
         self._unwritable = facts["unwritable"]
         self._members = [node for node in facts["members"] if node in rooms]
         self._kept = Counter((row["node"], service_of(row["slot"])) for row in facts["slots"])
+        self._stand_ins: dict[str, Service] = {}
         self._fates: dict[Slot, Fate] = {}
         self.needs: dict[Slot, Counter[str]] = {}
 
@@ -377,9 +368,10 @@ class _Application:
 
     def _service(self, slot: Slot) -> Service:
         """Return a service that needs the same capacity as that of ``slot``."""
-        facts = self._services[service_of(slot)]
-        ports, spread = tuple(_ports_of(facts)), tuple(facts["spread"])
-        return _service(facts["name"], facts["cpus"], facts["memory_bytes"], ports, facts["per_node_max"], spread)
+        name = service_of(slot)
+        if name not in self._stand_ins:
+            self._stand_ins[name] = _service(self._services[name])
+        return self._stand_ins[name]
 
     def _note_needs(self, slot: Slot) -> None:
         self.needs[slot] = needs_of(

@@ -6,8 +6,6 @@ time. Each version then has its own key, such as ``web/1@3fa9c2``, and the promi
 
 from __future__ import annotations
 
-from functools import lru_cache
-
 from gary import spec as specs
 from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.documents.state import State
@@ -16,7 +14,6 @@ from gary.model.identity import NodeId, Slot, service_of
 from gary.spec import Order, Service
 
 _MARK = "@"
-_VERSIONS_REMEMBERED_MAX = 256
 
 
 def address_key(slot: Slot, service: Service | None) -> Slot:
@@ -48,7 +45,6 @@ def address_keys(state: State, node: NodeId, slot: Slot) -> dict[Slot, Service |
     return {address_key(slot, service): service for service in versions}
 
 
-@lru_cache(_VERSIONS_REMEMBERED_MAX)
 def version(service: Service) -> str:
     """Return the first characters of the service's configuration hash."""
     return specs.fingerprint(service)[:6]

@@ -176,7 +176,6 @@ def host_names_in(state: State, view: ClusterView, network: str) -> HostNames:
 def promised_host_names(state: State, view: ClusterView, network: str, addresses: Addresses) -> HostNames:
     """Return the hostname and IP address of an application's containers in ``network``, including replacements."""
     found = []
-    versions: dict[int, str] = {}  # Keyed by id(), because hashing a service is slow.
     for promise in (promise for promises in state.active_promises.values() for promise in promises):
         if not is_reachable(state, view, promise.node):
             continue
@@ -184,9 +183,7 @@ def promised_host_names(state: State, view: ClusterView, network: str, addresses
             address = addresses.get((promise.node, address_key))
             if service is None or address is None or network not in networks_of(service):
                 continue
-            if id(service) not in versions:
-                versions[id(service)] = version(service)
-            names = [host_name(state.name, promise.slot, promise.node, service, versions[id(service)], view)]
+            names = [host_name(state.name, promise.slot, promise.node, service, version(service), view)]
             # A container that Gary 0.15 or older created has the first name, so both are listed.
             kept = kept_hostname(state, promise.slot, service).lower()
             if kept and kept not in names and not is_second_copy(state, view, promise.slot, promise):

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import cached_property, lru_cache
+from functools import cached_property
+from weakref import WeakValueDictionary
 
 from gary.core.deployments.backups.restores import refuses_clients
 from gary.core.deployments.containers.container_names import host_name, kept_hostname
@@ -182,10 +183,17 @@ def _shared_services(state: State, view: ClusterView, virtual: Mapping[str, str]
     return found
 
 
-@lru_cache(1024)
+_guest_services: WeakValueDictionary[tuple[str, tuple[str, ...], bool], Service] = WeakValueDictionary()
+
+
 def _guest_service(name: str, aliases: tuple[str, ...], *, has_virtual: bool) -> Service:
-    mode = EndpointMode.VIP if has_virtual else EndpointMode.DNSRR
-    return Service(name, aliases=tuple(map(Alias, aliases)), endpoint_mode=mode)
+    """Return the same object for as long as it is in use, because building and comparing services is slow."""
+    service = _guest_services.get((name, aliases, has_virtual))
+    if service is None:
+        mode = EndpointMode.VIP if has_virtual else EndpointMode.DNSRR
+        service = Service(name, aliases=tuple(map(Alias, aliases)), endpoint_mode=mode)
+        _guest_services[name, aliases, has_virtual] = service
+    return service
 
 
 def attached_applications(state: State) -> Mapping[str, str]:

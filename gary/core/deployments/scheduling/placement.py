@@ -10,7 +10,7 @@ import random
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from functools import lru_cache, partial
+from functools import partial
 
 from gary.core.deployments.scheduling.data_affinity import DataAffinity, declares_data
 from gary.core.deployments.scheduling.replica_counts import DEPLOYMENT, ReplicaCounts
@@ -20,6 +20,7 @@ from gary.core.host.memory_room import EXHAUSTED, NO_NEED, MemoryNeed, combined,
 from gary.core.host.resources import AvailableResources, Requirement
 from gary.model.identity import DeploymentId, NodeId, Slot, index_of, rendezvous
 from gary.spec import Constraint, Mode, RuntimeName, Service
+from gary.spec.derived import derived
 from gary.spec.floating_addresses import lan_addresses, needs_local_replica
 from gary.spec.platforms import architecture
 
@@ -30,7 +31,6 @@ CONTAINERS_PER_LOAD_LEVEL = 4
 CONTAINER_LIMIT = "no room for another container: containers_max is reached"
 NO_CPU = "not enough CPU"
 NO_MEMORY = "not enough memory"
-_REQUIREMENTS_REMEMBERED_MAX = 512
 
 DATA_ELSEWHERE = "the replica's data is on another node"
 NO_NETWORKS = "private networks are not available on the host"
@@ -50,7 +50,7 @@ class NodeSize:
         return int(containers / (CONTAINERS_PER_LOAD_LEVEL * (self.cpus if self.cpus > 0 else 1.0)))
 
 
-@lru_cache(_REQUIREMENTS_REMEMBERED_MAX)
+@derived
 def requirement(service: Service) -> Requirement:
     """Return what one replica of ``service`` needs, with a default for memory but not for CPUs."""
     resources = service.resources
