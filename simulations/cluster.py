@@ -42,11 +42,9 @@ from simulations import certificate_issuer
 from simulations.clock import Clock
 from simulations.content.files import IN_MEMORY
 from simulations.driver import Driver
-from simulations.host import AnyAgent, Host
+from simulations.host import Host
 from simulations.lan import Lan
 from simulations.network import Endpoint, Link, Network
-from simulations.releases.agent import create_released_agent
-from simulations.releases.release import release_of
 from simulations.timing import Timing
 from simulations.tunnels import Tunnels
 from simulations.visibility import ViewChecker
@@ -195,7 +193,7 @@ class Cluster:
         self.driver.input(host, life, lambda a, now: a.start(now))
         self.driver.engine_changed(host)
 
-    def _create_agent(self, host: Host, rng: random.Random) -> AnyAgent:
+    def _create_agent(self, host: Host, rng: random.Random) -> Agent:
         """Create an agent from the state on the host's disk. Raises ``StorageFailed``."""
         settings = Settings(
             host.name,
@@ -210,19 +208,6 @@ class Cluster:
             subnets=host.subnets,
         )
         wall_s = host.wall_offset_s + self.clock.now
-        if host.release:
-            agent = create_released_agent(
-                host.release,
-                host.storage,
-                settings,
-                address=host.address,
-                swim_config=self._swim,
-                rng=rng,
-                wall_s=wall_s,
-                agent_wait_s=self._agent_wait_s,
-            )
-            self._attach_private_network(host, agent.public_key)
-            return agent
         entropy = rng.randbytes
         stored = host.storage.load()
         identity, writes = boot(stored, entropy, str(host.boots))
@@ -272,12 +257,17 @@ class Cluster:
         seed, cluster, secret = (
             rng.randbytes(size) for size in (SEED_SIZE_BYTES, CLUSTER_ID_SIZE_BYTES, SECRET_SIZE_BYTES)
         )
-        settled = min((release_of(host.release).reads for host in hosts if host.release), default=formats.READS)
         for host in hosts:
             key = rng.randbytes(SEED_SIZE_BYTES)
             founded = certificate_issuer.answer(found(seed, node_id_of(KeyPair(key).public)), rng)
             assert isinstance(founded, CaCreated)
-            node = [put_seed(key), put_epoch(1), *put_cluster(cluster, secret), put_settled(settled), Need(settled)]
+            node = [
+                put_seed(key),
+                put_epoch(1),
+                *put_cluster(cluster, secret),
+                put_settled(formats.READS),
+                Need(formats.READS),
+            ]
             host.storage.write([*node, *founding_writes(seed, founded, host.wall_offset_s)])
             self.start(host)
         self.run(FORMING_S)
@@ -318,10 +308,7 @@ class Cluster:
                 self.kill(host)
 
         self.counters["shutdowns"] += 1
-        if isinstance(host.agent, Agent):
-            self.act(host, lambda agent, now: agent.shut_down(limit_s, now))
-        else:
-            self.stop(host)
+        self.act(host, lambda agent, now: agent.shut_down(limit_s, now))
         self.clock.after(SHUTDOWN_POLL_S, power_off)
 
     def kill(self, host: Host, with_host: bool = True) -> None:
@@ -387,16 +374,8 @@ class Cluster:
         return True
 
     def act(self, host: Host, call: Callable[[Agent, float], list[Effect]]) -> None:
-        """Run ``call`` on the host's agent and perform the returned effects, for example to imitate an attacker.
-
-        The agent must be of the current version, not of a release.
-        """
-
-        def take(agent: AnyAgent, now: float) -> list[Effect]:
-            assert isinstance(agent, Agent)
-            return call(agent, now)
-
-        self.driver.input(host, host.life, take)
+        """Run ``call`` on the host's agent and perform the returned effects, for example to imitate an attacker."""
+        self.driver.input(host, host.life, call)
 
     # Operator commands
 
@@ -437,8 +416,8 @@ class Cluster:
         host.replies[number] = []
         if operation == "resolve":
             self.resolving.add(number)
-        caller = (Caller.KEY_SOCKET,) if key_socket else ()  # Released agents lack this argument.
-        self.driver.input(host, host.life, lambda a, now: a.command(number, operation, arguments, now, *caller))
+        caller = Caller.KEY_SOCKET if key_socket else Caller.SOCKET
+        self.driver.input(host, host.life, lambda a, now: a.command(number, operation, arguments, now, caller))
         return number
 
     def join_all(self, hosts: Sequence[Host] | None = None) -> None:
@@ -523,7 +502,7 @@ class Cluster:
         return not self._view_checker.with_wrong_view(self.live())
 
 
-def _pause(agent: AnyAgent, now: float) -> list[Effect]:
+def _pause(agent: Agent, now: float) -> list[Effect]:
     return agent.pause(now)
 
 

@@ -27,7 +27,7 @@ MODULES: Final = tuple(
         ("gossip/membership", "config swim view"),
         ("gary/core", "agent clock events gossip node containers/orphans nodes/cluster"),
         ("gary/core", "host/engines messaging/outbox messaging/rpc access/trust/ledger access/trust/state"),
-        ("simulations", "clock cluster driver host network releases/agent releases/release"),
+        ("simulations", "clock cluster driver host network"),
     )
     for module in modules.split()
 )

@@ -83,7 +83,7 @@ from simulations.clock import Clock
 from simulations.content.directories import inspect_directories
 from simulations.content.host_data import Run
 from simulations.content.transfer_workers import TransferWorkers
-from simulations.host import WALL_S, AnyAgent, Host, HungRequest
+from simulations.host import WALL_S, Host, HungRequest
 from simulations.lan import Lan, Provider
 from simulations.network import SILENT, Endpoint, Network
 from simulations.proxy_certificates import ProxyCertificates
@@ -120,9 +120,9 @@ CANARY_S = 0.3
 LONG_TIMER_S = 3600.0
 """Timers longer than this many seconds fire when a simulated time jump skips past them."""
 
-Input = Callable[[AnyAgent, float], list[Effect]]
+Input = Callable[[Agent, float], list[Effect]]
 """A function that passes one input to an agent at the agent's local time, and returns the effects."""
-Take = Callable[[AnyAgent, Any, float], list[Effect]]
+Take = Callable[[Agent, Any, float], list[Effect]]
 """Like ``Input``, but with the input as an argument. This avoids creating a closure for each frequent input."""
 
 _TRACE_BUFFER_MAX: Final = 100
@@ -503,7 +503,7 @@ class Driver:
 
     def _report_finding(self, host: Host, fault: HostFault) -> None:
         error = host.findings.get(fault, "")
-        if isinstance(host.agent, Agent):
+        if host.agent is not None:
             self.input(host, host.life, lambda a, now: a.host_checked(fault, error, "watch", now))
         if error:  # A restarted agent must find it again.
             self._clock.after(NOTICE_S[fault], self._report_finding, host, fault)
@@ -678,7 +678,7 @@ class Driver:
             found.pop(self._rng.randrange(len(found)))
         self._later(host, life, LOOK_S, lambda a, at: a.observed("docker", found, capacity, at))
         others = tuple(OtherWriter.of(c) for c in host.projects.containers if c.is_running and not c.deployment)
-        if isinstance(host.agent, Agent) and others != host.agent.here.engines.other_writers:
+        if host.agent is not None and others != host.agent.here.engines.other_writers:
             self._later(host, life, LOOK_S, lambda a, at: a.other_writers_seen(others, at))
         due = host.engine.next_change_s(now)
         if due is not None:
@@ -716,24 +716,24 @@ def _image_to_pull(request: StartRequest) -> str | None:
     return request.service.image if request.service.pin is None else None
 
 
-def _call(agent: AnyAgent, call: Input, now: float) -> list[Effect]:
+def _call(agent: Agent, call: Input, now: float) -> list[Effect]:
     return call(agent, now)
 
 
-def _receive(agent: AnyAgent, given: tuple[str, Lane, bytes], now: float) -> list[Effect]:
+def _receive(agent: Agent, given: tuple[str, Lane, bytes], now: float) -> list[Effect]:
     sender, lane, frame = given
     return agent.received(sender, lane, frame, now)
 
 
-def _timer(agent: AnyAgent, timer: Timer, now: float) -> list[Effect]:
+def _timer(agent: Agent, timer: Timer, now: float) -> list[Effect]:
     return agent.timer(timer, now)
 
 
-def _alarm(agent: AnyAgent, alarm: Alarm, now: float) -> list[Effect]:
+def _alarm(agent: Agent, alarm: Alarm, now: float) -> list[Effect]:
     return agent.alarm(alarm, now)
 
 
-def _see_programs(living: Collection[str], agent: AnyAgent, now: float) -> list[Effect]:
+def _see_programs(living: Collection[str], agent: Agent, now: float) -> list[Effect]:
     return agent.programs_seen("docker", living, now)
 
 
@@ -745,7 +745,7 @@ def _apply_network(network: MemoryNetwork, wanted: Wanted) -> IoFailure | None:
     return None
 
 
-def _feed(stream: int, chunk: LogChunk | None, agent: AnyAgent, now: float) -> list[Effect]:
+def _feed(stream: int, chunk: LogChunk | None, agent: Agent, now: float) -> list[Effect]:
     if chunk is None:
         return agent.logged(stream, None, now)
     if chunk.at_ns:  # Agents before 0.14 never ask for times.

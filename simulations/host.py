@@ -26,14 +26,11 @@ from simulations.content.files import Files
 from simulations.content.host_content import HostContent
 from simulations.content.host_data import HostData, replicated_keys
 from simulations.content.projects import Projects
-from simulations.releases.agent import ReleasedAgent
 from simulations.timing import Timing
 
 WALL_S = 1_700_000_000.0
 """The Unix time at which virtual time starts."""
 NO_CREDENTIALS = Credentials("", "", ())
-
-AnyAgent = Agent | ReleasedAgent
 
 
 @dataclass(eq=False)
@@ -103,7 +100,7 @@ class Host:
     storage: MemoryStorage
     timing: Timing
     # Fields that every input reads are adjacent, because CPU cache use matters with thousands of hosts.
-    agent: AnyAgent | None = None
+    agent: Agent | None = None
     life: int = 0
     is_paused: bool = False
     operator_pauses: set[tuple[str, float]] = field(default_factory=set)
@@ -115,7 +112,6 @@ class Host:
     timers: set[int] = field(default_factory=set)
     mark: bytes = field(init=False, repr=False)
     labels: Mapping[str, str] = field(default_factory=dict)
-    release: str = ""
     version: str = "simulated"
     speaks: VersionRange = VERSIONS
     containers_max: int = 100

@@ -42,7 +42,7 @@ def full_state(cluster: Cluster, host: Host) -> dict[str, Any]:
         "host": host.name,
         "address": host.address,
         "labels": dict(host.labels),
-        "version": host.release or host.version,
+        "version": host.version,
         "starts": host.life,
         "clock": {"now_s": host.local_s(now), "rate": host.clock_rate, "wall_skew_s": host.wall_skew_s},
         "stands_still": host.is_paused,

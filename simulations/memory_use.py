@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from gary.core.agent import Agent
 from gary.core.host.memory_room import MIB, MemorySample
 from gary.model.identity import service_of
 from gary.runtime.base import Container, ContainerState
@@ -39,7 +38,7 @@ class MemoryUse:
             del used[victim]
             self.kills.append(service_of(running[victim].labels.slot))
             host.engine.crash(victim, now, 137)
-        if isinstance(host.agent, Agent) and (second % MEASURE_S == 0 or len(running) < count_before):
+        if host.agent is not None and (second % MEASURE_S == 0 or len(running) < count_before):
             sample = MemorySample(total_bytes, free_bytes, 0, used)
             self._cluster.act(host, lambda agent, at: agent.memory_measured(sample, at))
         self._cluster.clock.after(1.0, self._tick, host, second + 1, len(used))

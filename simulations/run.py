@@ -10,7 +10,6 @@ from dataclasses import replace
 from pathlib import Path
 
 from gary import __version__
-from gary.core.agent import Agent
 from gary.model.identity import Slot
 from gary.spec import Spec, to_json
 from gary.spec.external import external_files
@@ -328,7 +327,7 @@ class Run:
         """Expel the nodes that are permanently gone while a home waits for their data, as an operator would."""
         hosts, now = active_hosts(self.cluster), self.cluster.clock.now
         there = {host.node for host in hosts}
-        agents = [host.agent for host in hosts if isinstance(host.agent, Agent)]
+        agents = [host.agent for host in hosts if host.agent is not None]
         homes = (g.home for agent in agents for g in agent.here.replicator.all_groups() if g.local.voter.is_home)
         for node in sorted({node for home in homes for node in home.awaited_owners} - there):
             if now >= self._released.get(("", node), -math.inf) + RELEASE_AGAIN_S:

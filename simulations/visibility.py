@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence, Set
 from typing import NamedTuple
 
-from gary.core.agent import Agent
 from gary.model.identity import NodeId
 from gossip import Layered
 from simulations.host import Host
@@ -27,14 +26,7 @@ def shared_table(hosts: Sequence[Host]) -> dict[NodeId, int]:
 
     Their tables are compared by their few differences from it, not entry by entry.
     """
-    return next(
-        (host.agent.alive.base for host in hosts if isinstance(host.agent, Agent) and host.agent.alive.base), {}
-    )
-
-
-def differences(table: Layered[NodeId, int], shared: dict[NodeId, int]) -> dict[NodeId, int | None]:
-    """Like ``Layered.differences``, which the tables of released agents lack."""
-    return (table if isinstance(table, Layered) else Layered(dict(table.items()))).differences(shared)
+    return next((host.agent.alive.base for host in hosts if host.agent is not None and host.agent.alive.base), {})
 
 
 class ViewChecker:
@@ -61,7 +53,7 @@ class ViewChecker:
         edition, judged = TableVersion.of(alive), self._judged.get(host.name)
         if judged is None or judged[0] != edition:
             is_right = len(alive) == len(self._truth) and expected == {
-                node for node, epoch in differences(alive, shared).items() if epoch is None or node not in shared
+                node for node, epoch in alive.differences(shared).items() if epoch is None or node not in shared
             }
             judged = self._judged[host.name] = edition, is_right
         return judged[1]

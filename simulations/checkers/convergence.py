@@ -119,7 +119,6 @@ class Members(Checker):
         live = {host.node: host.name for host in hosts}
         zones = {host.name: host.labels.get("zone", "") for host in hosts}
         has_zones = len(set(zones.values())) > 1
-        has_releases = any(host.release for host in hosts)
         for states in states_by_deployment(cluster).values():
             state = next(iter(states.values()))
             if state.spec is None:
@@ -130,7 +129,7 @@ class Members(Checker):
             resilience = state.spec.resilience
             if state.spec.value is not None:
                 runners = {host.node for host in hosts if host.name in states and _uses(host, state.name)}
-                resilience = resilience if runners or has_releases else RESILIENCE_DEFAULT
+                resilience = resilience if runners else RESILIENCE_DEFAULT
             needed = max(len(live.keys() & runners), min(resilience, len(live)))
             stored_in = Counter(zones[name] for name in states)
             if resilience > 1 and has_zones:

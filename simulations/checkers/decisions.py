@@ -17,7 +17,7 @@ from gary.model.identity import DeploymentId, NodeId
 from simulations.checkers.base import Checker
 from simulations.cluster import Cluster
 from simulations.host import Host
-from simulations.visibility import TableVersion, differences, shared_table
+from simulations.visibility import TableVersion, shared_table
 
 Known = tuple[object, ...]
 """All inputs that a placement decision may depend on. The identity of the deciding node is not one of them."""
@@ -73,7 +73,7 @@ class Decisions(Checker):
         if seen is None or seen[0] != edition:
             seen = self._alive[host.name] = (
                 edition,
-                hash(frozenset(differences(edition.table, self._shared or {}).items())),
+                hash(frozenset(edition.table.differences(self._shared or {}).items())),
             )
         return seen[1]
 

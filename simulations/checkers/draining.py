@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from gary.core.agent import Agent
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
 from gary.core.io.effects import Effect, Notify, Persist
@@ -66,7 +65,7 @@ class DrainedNodes(Checker):
                 self._drains[host.name] = _Drain(set(self._earlier), stateful)
         elif isinstance(effect, Persist) and host.name in self._drains:
             self._check(cluster, host, self._drains[host.name])
-        elif isinstance(effect, Persist) and isinstance(host.agent, Agent):
+        elif isinstance(effect, Persist) and host.agent is not None:
             self._earlier.update(key for key, _, _ in _own_promises(host))
 
     def wrote(self, cluster: Cluster, host: Host, writes: Sequence[Write]) -> None:
@@ -117,7 +116,7 @@ def _is_drained(host: Host) -> bool:
 
 
 def _must_drain(host: Host) -> bool:
-    return isinstance(host.agent, Agent) and (_is_drained(host) or host.agent.here.advertising.is_shutting_down)
+    return host.agent is not None and (_is_drained(host) or host.agent.here.advertising.is_shutting_down)
 
 
 def _own_promises(host: Host) -> Iterator[tuple[_Key, State, Promise]]:
@@ -129,14 +128,14 @@ def _own_promises(host: Host) -> Iterator[tuple[_Key, State, Promise]]:
 
 def _is_recovered(host: Host, key: _Key, promise: Promise) -> bool:
     """Whether peers have sent back a promise that the disk had lost. A restored disk can repeat a boot epoch."""
-    assert isinstance(host.agent, Agent)
+    assert host.agent is not None
     is_old = promise.boot_epoch != host.agent.here.boot_epoch or promise.once_healthy
     return is_old and bool(host.storage.losses_count(key[0]))
 
 
 def _runs_on(cluster: Cluster, host: Host, key: _Key) -> bool:
     """Whether the host has a running container for the slot, or its agent last saw one."""
-    assert isinstance(host.agent, Agent)
+    assert host.agent is not None
     containers = (*host.engine.present(cluster.clock.now), *host.agent.here.engines.containers())
     return any(
         c.state is ContainerState.RUNNING and (c.labels.deployment, c.labels.slot) == key[:2] for c in containers

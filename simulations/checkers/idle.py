@@ -7,7 +7,6 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
 
-from gary.core.agent import Agent
 from gary.core.replication.home.snapshot_schedule import INTERVAL_S, INTERVAL_S_MIN, LOAD_BYTES_PER_S
 from gary.core.storage.stored_records import KNOWN_HOSTS, PRESENT_AT
 from gary.model.identity import service_of
@@ -109,7 +108,7 @@ def _interval_s(settings: Replicate, round_s: float) -> float:
 
 def _sequences(cluster: Cluster) -> tuple[int, int]:
     """Return the sequence numbers of the groups' newest snapshots and of their minimums, each added up."""
-    agents = [host.agent for host in active_hosts(cluster) if isinstance(host.agent, Agent)]
+    agents = [host.agent for host in active_hosts(cluster) if host.agent is not None]
     homes = [g.local for agent in agents for g in agent.here.replicator.all_groups() if g.local.voter.is_home]
     newest = [home.store.newest.sequence for home in homes if home.store.newest is not None]
     return sum(newest), sum(home.record.minimum for home in homes)

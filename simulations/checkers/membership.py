@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from gary.core.agent import Agent
 from gary.model.identity import NodeId
 from simulations.checkers.base import Checker
 from simulations.cluster import Cluster
@@ -20,7 +19,7 @@ def expelled(cluster: Cluster) -> set[NodeId]:
     ledgers = {host.node: host.agent.standing.ledger for host in cluster.live() if host.agent}
     out = {node for node, ledger in ledgers.items() if node in ledger.expulsions}
     out |= {other for node, ledger in ledgers.items() if node not in out for other in ledger.expulsions}
-    agents = (host.agent for host in cluster.live() if isinstance(host.agent, Agent)) if out else ()
+    agents = (host.agent for host in cluster.live() if host.agent is not None) if out else ()
     return out | {each.node for each in agents if each.here.enrolment.was_expelled and out & {*each.observed_nodes}}
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from gary.core.agent import Agent
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.io.effects import Effect, StopContainer
 from gary.core.io.fence_requests import FreezeContainer
@@ -23,7 +22,7 @@ REACTION_S: Final = 10.0
 
 
 class PausedContainers(Checker):
-    """Checks how agents of the current version react to ``docker pause`` and ``docker unpause``.
+    """Checks how agents react to ``docker pause`` and ``docker unpause``.
 
     - The slot of a paused container is not healthy. ``Problems`` and ``Requests`` check what follows from that.
     - A container behind a closed fence is frozen or stopped, also after an operator has unpaused it. A restarted agent
@@ -93,9 +92,9 @@ def _problem(host: Host, container: Container, now: float, agent_started_s: floa
 
 
 def _promise_for(host: Host, container: Container) -> Promise | None:
-    """Return the promise that ``container`` fulfils, if its host runs an agent of the current version."""
+    """Return the promise that ``container`` fulfils, if its host's agent is up."""
     labels = container.labels
-    deployment = host.agent.deployments.get(labels.deployment) if isinstance(host.agent, Agent) else None
+    deployment = host.agent.deployments.get(labels.deployment) if host.agent is not None else None
     if deployment is None or (promise := deployment.state.promise(host.node, labels.slot)) is None:
         return None
     wanted = deployment.state.versions.fingerprints.get((promise.generation, service_of(labels.slot)))

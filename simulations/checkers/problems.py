@@ -27,7 +27,7 @@ class Problems(Checker):
 
     def look(self, cluster: Cluster) -> None:
         for host in cluster.live():
-            if not isinstance(agent := host.agent, Agent):  # Released versions have no problem for some of these.
+            if (agent := host.agent) is None:
                 continue
             for id, deployment in agent.deployments.items():
                 state, revision = deployment.state, agent.here.cluster.revision

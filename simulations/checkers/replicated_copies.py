@@ -6,7 +6,6 @@ import math
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
-from gary.core.agent import Agent
 from gary.core.deployments.documents.members import MemberRole
 from gary.core.deployments.documents.state import State
 from gary.core.io.snapshot_requests import SnapshotRequest, StartFromSnapshot
@@ -122,7 +121,7 @@ def waiting_groups(cluster: Cluster) -> Iterator[tuple[Store, bool]]:
     lost while the application was removed, or if an operator has released it to a host that cannot replicate. After
     replication is turned off, it waits if its home is gone or also has another replica of the service.
     """
-    agents = [host.agent for host in active_hosts(cluster) if isinstance(host.agent, Agent)]
+    agents = [host.agent for host in active_hosts(cluster) if host.agent is not None]
     there = {agent.node for agent in agents}
     parts: dict[Store, list[Participant]] = {}
     for agent in agents:
@@ -196,7 +195,7 @@ def _depends_on_zone(record: Record, hosts: Sequence[Host]) -> bool:
 
 def _lacks_voter(state: State, record: Record, hosts: Sequence[Host]) -> bool:
     """Whether a group with failover has yet to add a host that has returned. Every live host votes, up to five."""
-    agents = (host.agent for host in hosts if isinstance(host.agent, Agent))
+    agents = (host.agent for host in hosts if host.agent is not None)
     staying = {agent.node for agent in agents if not agent.here.advertising.is_leaving}
     returned = {node for entry in active_groups(state) for node in entry.nodes} & staying
     return record.home in staying and 1 < len(record.all_voters) < 5 and not returned <= record.all_voters

@@ -20,7 +20,7 @@ class Resting(Checker):
 
     def look(self, cluster: Cluster) -> None:
         for host in cluster.live():
-            if isinstance(host.agent, Agent) and not (host.is_paused or host.late_at > cluster.clock.now):
+            if host.agent is not None and not (host.is_paused or host.late_at > cluster.clock.now):
                 for deployment in list(host.agent.deployments.values()):
                     if deployment.resting.skipped and not deployment.unwritten:
                         cluster.act(host, partial(self._compare, cluster, host, deployment))

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import replace
 from itertools import permutations
 
-from gary.core.agent import Agent
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.updates.update_records import UpdateStage
@@ -83,7 +81,7 @@ class Rollout(Checker):
                 if state.versions.is_current(other) and other.node in host.agent.alive
             }
             self._seen_at_move[place] = generation, seen
-            cluster = host.agent.here.cluster if isinstance(host.agent, Agent) else None
+            cluster = host.agent.here.cluster if host.agent else None
             self._ahead_at_move[place] = {
                 (other.node, other.slot)
                 for other in state.promises
@@ -128,9 +126,7 @@ class Rollout(Checker):
         if _has_been_healthy(states, slot, mine.generation) or _is_up_anywhere(cluster, id, slot, wanted):
             return  # Another node already runs the updated slot.
         for other, (stopper, since) in list(down.items()):
-            # Releases up to 0.15 count a promise from an earlier rollout of the same version.
-            counts_from = replace(since, clock=0) if host.release else since
-            is_back = _has_been_healthy(states, other, counts_from) or _is_up_anywhere(cluster, id, other, wanted)
+            is_back = _has_been_healthy(states, other, since) or _is_up_anywhere(cluster, id, other, wanted)
             if is_back or not _still_promises(stopper, id, other):
                 del down[other]
         down[slot] = host, mine.generation

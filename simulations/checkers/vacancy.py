@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from gary.core.agent import Agent
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_entries import PROMISES
 from gary.core.deployments.documents.members import MemberRole
@@ -17,7 +18,7 @@ from simulations.checkers.base import Checker
 from simulations.checkers.documents import active_groups, active_promises, finished_moves
 from simulations.checkers.expected import writes_volume
 from simulations.cluster import Cluster
-from simulations.host import AnyAgent, Host
+from simulations.host import Host
 
 UNWRITABLE_S: Final = 200.0
 """How long a node may count as unable to write after its last refused write. A flapping fault is held for 160 s."""
@@ -61,7 +62,7 @@ class Takeovers(Checker):
                         self.found(cluster, f"{host.name} took over {mine.slot}, which is healthy on {name}")
 
 
-def _known_runners(agent: AnyAgent, document: Document, mine: Promise, unwritable: set[NodeId]) -> Iterator[NodeId]:
+def _known_runners(agent: Agent, document: Document, mine: Promise, unwritable: set[NodeId]) -> Iterator[NodeId]:
     """Yield the live nodes that had reported the slot as healthy before the promise ``mine`` was written.
 
     A slow disk may delay ``mine`` until a node that looked dead is back. Such a promise is withdrawn before it reaches

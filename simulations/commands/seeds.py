@@ -1,8 +1,7 @@
 """Search for bugs with random faults: first with fixed random seeds, then with new ones for a given time.
 
-Odd seeds run the bad-day scenario, with few hosts and many simultaneous faults. In every fourth of those, half of the
-hosts start on the latest Gary release, and agents are upgraded and downgraded. With --replicated, all
-seeds run the replicated-data scenario instead, in turn with each mode of replication and each shape of service.
+Odd seeds run the bad-day scenario, with few hosts and many simultaneous faults. With --replicated, all seeds run the
+replicated-data scenario instead, in turn with each mode of replication and each shape of service.
 With --addresses, they run the floating-address scenario, on a LAN and with a claim command in turn.
 
 Prints the seeds, and a replay command for each one that fails. Exits with 1 if a fixed seed fails. A new seed affects
@@ -22,7 +21,6 @@ from functools import partial
 from gary.cli.terminal import print_stderr, print_stdout
 from simulations import units
 from simulations.commands.run_scenario import PLAIN, replay_command
-from simulations.releases.archive import releases
 from simulations.result import Result
 from simulations.run import Run
 from simulations.scenarios.deployment_specs import ADDRESS_KINDS
@@ -33,8 +31,6 @@ BATCH = 16
 CPU_S_PER_HOST_MAX = 60.0
 """A seed that takes more CPU time fails, because an agent is probably in an endless loop."""
 BAD_DAY = "bad-day"
-MIXED_EVERY = 8
-"""One in this many seeds runs a cluster with mixed Gary versions."""
 LOADED_EVERY = 7
 """In one of this many seeds, replicated data changes fast enough for the snapshot schedule under load."""
 REPLICATED_DATA = "replicated-data"
@@ -128,10 +124,7 @@ def plain_cluster(seed: int, nodes: int = 20, for_s: float = 120.0) -> Overrides
 
 def bad_day(seed: int) -> Overrides:
     """Return the overrides of the ``bad-day`` scenario for an odd ``seed``."""
-    if seed % MIXED_EVERY != MIXED_EVERY - 1:
-        return Overrides(seed=seed)
-    hosts = f'[{{ count = 6 }}, {{ count = 6, release = "{releases()[-1]}" }}]'
-    return Overrides(seed=seed, sets=(("hosts", hosts), ("chance.kinds.upgrade", "4"), ("chance.kinds.downgrade", "4")))
+    return Overrides(seed=seed)
 
 
 def replicated_data(seed: int) -> Overrides:

@@ -8,7 +8,6 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from gary.core.access.trust.state import TrustState
-from gary.core.agent import Agent
 from gary.core.boot import boot
 from gary.core.nodes.clones.location import AgentLocation, first_record, put_location, read_location
 from gary.core.nodes.clones.start_check import ROUND_S, StartCheck
@@ -88,7 +87,7 @@ def change_address(cluster: Cluster, host: Host, start: Callable[[Host], None], 
 
 
 def _current(hosts: Sequence[Host]) -> list[Host]:
-    return [host for host in hosts if isinstance(host.agent, Agent) and host.storage.failing is None]
+    return [host for host in hosts if host.agent is not None and host.storage.failing is None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,7 +137,7 @@ class FirewallFlush:
     def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         def report(error: str) -> None:
             for host in hosts:
-                if isinstance(host.agent, Agent):
+                if host.agent is not None:
                     world.cluster.act(
                         host, lambda agent, now: agent.host_checked(HostFault.ENGINE_NETWORKS_BROKEN, error, "", now)
                     )

@@ -18,7 +18,6 @@ from simulations.faults import (
     poison,
     replication,
     stores,
-    versions,
 )
 from simulations.faults.base import Fault
 
@@ -124,8 +123,6 @@ KINDS: Final[dict[str, Kind]] = _named(
     Kind(replication.Promote, 6, needs_replication=True),
     Kind(replication.RestoreSnapshot, 1, needs_replication=True),
     Kind(replication.SetReplication, 4, needs_replication=True, is_harmless=True),
-    Kind(versions.Downgrade, 0, hosts_max=2),
-    Kind(versions.FinishUpgrade, 0),
 )
 """All fault kinds, by their name in scenario files."""
 

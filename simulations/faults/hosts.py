@@ -62,13 +62,11 @@ class AgentCrash:
 
 @dataclass(frozen=True, slots=True)
 class Upgrade:
-    """A fault that restarts agents with another Gary version.
+    """A fault that restarts agents with another Gary version of the same format.
 
-    They run the released version ``release`` or, if that is empty, the current code reporting itself as ``version``.
-    ``speaks`` is the highest protocol version that they support.
+    They report ``version``, and ``speaks`` is the highest protocol version that they support.
     """
 
-    release: str = ""
     version: str = "next"
     speaks: int = VERSIONS.highest + 1
     about: ClassVar[str] = "agents restart with another Gary version"
@@ -78,7 +76,7 @@ class Upgrade:
         affected = [host for host in hosts if host.agent is not None]
         for host in affected:
             world.cluster.stop(host)
-            host.release, host.version = self.release, self.version
+            host.version = self.version
             host.speaks = VersionRange(VERSIONS.lowest, max(VERSIONS.lowest, self.speaks))
             world.start(host)
         return no_undo if affected else None

@@ -35,7 +35,6 @@ class Hosts:
     labels: Mapping[str, str] = field(default_factory=dict)
     joins_s: Seconds | None = None
     within_s: Seconds = 0.0
-    release: str = ""
     version: str = "simulated"
     speaks: int = VERSIONS.highest
     vouch: bool = True

@@ -21,10 +21,8 @@ from simulations import units
 from simulations.content.image_builder import DeclaredImage
 from simulations.faults.base import Fault
 from simulations.faults.catalogue import KINDS
-from simulations.faults.hosts import Upgrade
 from simulations.faults.images import TagMoved
 from simulations.faults.replication import MODES, SetReplication
-from simulations.releases.archive import releases
 from simulations.scenarios import toml_lines
 from simulations.scenarios.compose_outline import parse_outline
 from simulations.scenarios.deployment_specs import ADDRESS_KINDS, specs_of
@@ -227,7 +225,6 @@ class _Reader:
             self.add_problem(("topology",), "the topology needs at least one zone and one rack per zone")
         for number, hosts in _valid_items(scenario.hosts):
             self._known("zone", hosts.zone, zones, ("hosts", number, "zone"))
-            self._released(hosts, ("hosts", number))
             self._parsed(_platform, f"linux/{hosts.architecture}", ("hosts", number, "architecture"))
         for number, between in _valid_items(scenario.topology.between):
             if len(between.zones) != 2:
@@ -253,8 +250,6 @@ class _Reader:
             if isinstance(planned.fault, SetReplication):
                 self._known("mode", planned.fault.mode, set(MODES), (*path, "mode"))
             self._deployed(getattr(planned.fault, "app", ""), apps, (*path, "app"))
-            if isinstance(planned.fault, Upgrade):
-                self._released(planned.fault, path)
             if isinstance(planned.fault, TagMoved):
                 self._known("image", planned.fault.image, images, (*path, "image"))
             self._hosts(planned.where.hosts, scenario, (*path, "where", "hosts"))
@@ -312,14 +307,6 @@ class _Reader:
     def _known(self, what: str, name: str, names: set[str], path: toml_lines.Path) -> None:
         if name and name not in names:
             self.add_problem(path, f"unknown {what} {name!r}; available: {', '.join(sorted(names)) or 'none'}")
-
-    def _released(self, agents: Hosts | Upgrade, path: toml_lines.Path) -> None:
-        self._known("release", agents.release, set(releases()), (*path, "release"))
-        if agents.release and agents.version != type(agents)().version:
-            self.add_problem(
-                (*path, "version"),
-                "cannot be combined with 'release', because a released agent reports its own version",
-            )
 
     def _deployed(self, name: str, apps: Mapping[str, int], path: toml_lines.Path) -> None:
         if name and not any(

@@ -9,7 +9,7 @@ from functools import cache
 from pathlib import Path
 from types import ModuleType
 
-from simulations.releases.archive import Sources, unpack
+from tests.releases.sources import Sources, unpack
 from tests.releases.surface import Description
 
 HERE = Path(__file__).parent

@@ -22,10 +22,10 @@ from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path
 
-from simulations.releases.archive import PACKAGES, Sources, path_of, unpack
 from tests.archives import extract_all
 from tests.releases import surface
 from tests.releases.recorded import HERE
+from tests.releases.sources import PACKAGES, Sources, path_of, unpack
 
 REPOSITORY = HERE.parents[1]
 PAGES = "docs/extending"

@@ -1,6 +1,6 @@
 """Every test with a simulated cluster also checks that the types in ``gary.protocol.replies`` are true.
 
-It checks what handlers return, also those of a released version, what they ``send``, and what clients get.
+It checks what handlers return, what they ``send``, and what clients get.
 """
 
 from __future__ import annotations
@@ -14,7 +14,6 @@ from gary.core.client.operator import Operator
 from gary.core.commands.command import Command
 from gary.core.commands.dispatch import Commands
 from gary.protocol import operations as ops
-from simulations.releases.release import Release
 from tests.gary.protocol.reply_faults import faults_in
 
 
@@ -24,8 +23,7 @@ class ReplyChecks:
     def __init__(self, patch: pytest.MonkeyPatch) -> None:
         self.faults: set[str] = set()
         self._patch = patch
-        self._watch_handlers(Commands, "handler")
-        self._watch_releases()
+        self._watch_handlers()
         send, command, deploy = Command.send, Operator.command, Operator.deploy
 
         def checked_command(operator: Operator, operation: ops.Operation, arguments: Mapping[str, Any]) -> Any:
@@ -41,25 +39,13 @@ class ReplyChecks:
             self.faults.update(f"{row.name}, {source}: {fault}" for fault in faults_in(row, item))
         return item
 
-    def _watch_handlers(self, commands: Any, source: str) -> None:
-        run = commands.run
+    def _watch_handlers(self) -> None:
+        run = Commands.run
 
         async def checked_run(dispatcher: Any, command: Any, *others: Any) -> Any:
-            return self._checked(source, command.operation, await run(dispatcher, command, *others))
+            return self._checked("handler", command.operation, await run(dispatcher, command, *others))
 
-        self._patch.setattr(commands, "run", checked_run)
-
-    def _watch_releases(self) -> None:
-        """Loading a release takes seconds, so watch one only when the test uses it."""
-        module, watched = Release.module, set()
-
-        def watching_module(release: Release, name: str) -> Any:
-            if release.version not in watched:
-                watched.add(release.version)
-                self._watch_handlers(module(release, Commands.__module__).Commands, f"handler of {release.version}")
-            return module(release, name)
-
-        self._patch.setattr(Release, "module", watching_module)
+        self._patch.setattr(Commands, "run", checked_run)
 
 
 @pytest.fixture(autouse=True)

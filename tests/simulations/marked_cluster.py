@@ -66,10 +66,9 @@ class Simulated:
 
     isolations = (CUT_OFF, ON_HOLD)
 
-    def __init__(self, seed: int = 1, release: str = "") -> None:
+    def __init__(self, seed: int = 1) -> None:
         self.cluster = _FragileCluster(len(HOSTS), seed, has_private_networks=True)
         self.hosts = dict(zip(HOSTS, self.cluster.hosts, strict=True))
-        self._release = release
         self._app = APP
         self._events: dict[str, list[str]] = {name: [] for name in HOSTS}
         self._mount: dict[str, Callable[[], None]] = {}
@@ -77,7 +76,7 @@ class Simulated:
         self._one_offs: list[Container] = []
         self._isolation = ""
         for name, host in self.hosts.items():
-            host.name, host.release = name, release
+            host.name = name
             host.files.own[_PATH], host.data.disks = EMPTY, {_PATH}
         self.cluster.registry.volumes[_IMAGE + WITH_VOLUME] = (f"/mnt/{ANONYMOUS}",)
         self.cluster.join_all()
@@ -105,7 +104,7 @@ class Simulated:
         assert self._effects < _EFFECTS_PER_S_MAX, f"the agents are in a busy loop: {host.name}: {effect!r:.200}"
 
     def __repr__(self) -> str:
-        return f"Simulated({self.cluster.seed}, {self._release!r})"
+        return f"Simulated({self.cluster.seed})"
 
     def deploy(self, host: str, file: File, **options: Any) -> Mapping[str, Any]:
         try:

@@ -11,7 +11,7 @@ from simulations.cluster import Cluster
 from simulations.content.host_data import Contents, Tree
 from simulations.faults.replication import OFTEN
 from simulations.host import Host
-from tests.simulations.support import Safely, app, cluster_of, replace_with_release
+from tests.simulations.support import Safely, app, cluster_of
 
 VOLUME = Mount(MountType.VOLUME, "data", "/data")
 
@@ -24,13 +24,8 @@ def database(partition: Partition = Partition.FAILOVER, replicate: Replicate | N
 class Replicated:
     """A cluster with private networks and the safety checkers. Nothing is deployed, unless ``cluster`` is given."""
 
-    def __init__(
-        self, count: int = 3, seed: int = 1, *, release: str = "", cluster: Cluster | None = None, **settings: Any
-    ) -> None:
+    def __init__(self, count: int = 3, seed: int = 1, *, cluster: Cluster | None = None, **settings: Any) -> None:
         self.cluster = cluster or cluster_of(count, seed, has_private_networks=True, **settings)
-        for host in self.cluster.hosts if release else ():
-            replace_with_release(self.cluster, host, release)
-            self.cluster.run(2.0)
         self.safely = Safely(b"shop")
         self.cluster.watch(self.safely)
 

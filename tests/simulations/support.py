@@ -141,12 +141,6 @@ def cluster_of(count: int, seed: int, **options: Any) -> Cluster:
     return cluster
 
 
-def replace_with_release(cluster: Cluster, host: Host, release: str) -> None:
-    """Kill the agent of ``host``, and start ``release`` on the same disk. An empty ``release`` is the current code."""
-    host.release = release
-    cluster.restart(host)
-
-
 def wanted(replicas: int, service: str = "web") -> list[str]:
     return sorted(f"{service}/{index}" for index in range(1, replicas + 1))
 

@@ -13,7 +13,6 @@ import pytest
 from gary.core.commands.dispatch import Commands
 from gary.protocol import operations
 from gary.protocol.operations import DEPLOYMENT_KEYS, OPERATIONS, Caller, Operation, Trait
-from simulations.releases import archive
 
 CORE = Path(operations.__file__).parents[1] / "core"
 CALLBACK_WAITS = (
@@ -74,11 +73,3 @@ def test_the_guide_to_adding_a_command_quotes_the_code():
     assert len(steps) == 4
     for path, code in steps:
         assert " ".join(code.split()) in " ".join((root / path).read_text().split()), path
-
-
-@pytest.mark.long
-def test_the_archive_of_a_release_would_have_every_handler():
-    root = CORE.parents[1]
-    sources = {str(file.relative_to(root)): file.read_text() for file in (root / "gary").rglob("*.py")}
-    modules = {name.partition(":")[0] for operation in OPERATIONS.values() for name in operation.handlers.values()}
-    assert {archive.path_of(f"gary.core.commands.{module}", sources) for module in modules} <= archive._needed(sources)

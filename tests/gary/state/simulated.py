@@ -65,11 +65,10 @@ def upgraded(name: str) -> Cluster:
     return cluster
 
 
-def start_all(cluster: Cluster, release: str = "") -> None:
-    """Start ``release`` on all hosts, and check that no container starts or stops because of that."""
+def start_all(cluster: Cluster) -> None:
+    """Start the agents of all hosts, and check that no container starts or stops because of that."""
     before = cluster.started()
     for host in cluster.hosts:
-        host.release = release
         cluster.start(host)
     assert cluster.run_until(cluster.sees_all, 30.0)
     cluster.run(20.0)

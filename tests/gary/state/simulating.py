@@ -17,13 +17,14 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from simulations.releases.release import format_of
+
 from gary.runtime.memory import Behaviour
 from gary.spec import Constraint, Mount, MountType, Partition, RestartCondition, RestartPolicy, Service, Spec
 from simulations.cluster import Cluster
 from simulations.content.placeholders import with_files
 from simulations.faults.replication import OFTEN
 from simulations.host import WALL_S, Host
-from simulations.releases.release import format_of
 from tests.simulations.backups.test_backups import SETTINGS
 from tests.simulations.images.test_content import ONE
 from tests.simulations.replicated import VOLUME, database

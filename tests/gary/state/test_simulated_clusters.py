@@ -17,12 +17,10 @@ from gary.storage.sqlite import SqliteStorage
 from simulations.cluster import Cluster
 from simulations.content.host_data import Contents, Run, written_keys
 from simulations.host import WALL_S, Host
-from simulations.releases.archive import releases
 from tests.archives import extract_all
 from tests.gary.state.recorded import HERE, recorded_answers
-from tests.gary.state.simulated import RECORDINGS, copy_to_disk, read, start_all, stopped, upgraded
+from tests.gary.state.simulated import RECORDINGS, copy_to_disk, read, upgraded
 from tests.simulations.support import first_of, is_whole, soak
-from tests.simulations.upgrades.test_upgrading_gary import change
 
 pytestmark = pytest.mark.long
 
@@ -76,18 +74,6 @@ def test_a_cluster_whose_agents_are_upgraded_together_keeps_its_containers_and_d
     cluster = upgraded(name)
     states = [each.state for host in cluster.hosts for each in host.agent.deployments.values()]
     assert {state.name for state in states} == read(name)["formats"].keys()
-    check_that_a_deploy_updates_every_container_on_its_data(cluster)
-
-
-@pytest.mark.parametrize("name", first_of(*RECORDINGS))
-def test_a_cluster_is_upgraded_node_by_node_from_the_last_release_whose_upgrade_was_never_finished(name: str) -> None:
-    cluster = stopped(name)
-    running = cluster.started()
-    start_all(cluster, releases()[-1])
-    for host in cluster.hosts:
-        change(cluster, host, "")
-        cluster.run(10.0)
-        assert cluster.started() == running
     check_that_a_deploy_updates_every_container_on_its_data(cluster)
 
 

@@ -12,7 +12,7 @@ from gary.core.access.trust.keys import KeyPair
 from gary.model.errors import CommandError, error_in
 from gary.model.roles import Role
 from gary.protocol.operations import OPERATIONS
-from tests.simulations.support import app, asked, cluster_of, long, replace_with_release, settled, soak
+from tests.simulations.support import app, asked, cluster_of, long, settled
 
 _VIEW = "actions backups endpoints events history logs moves placement promises replication snapshots stats status"
 _DEPLOY = f"""
@@ -64,25 +64,6 @@ PERMITTED = {
     """,
 }
 ROLES = [str(role) for role in Role]
-AFTER_0_17 = {
-    "actions",
-    "backup_files",
-    "check_needs",
-    "drill_snapshot",
-    "earlier_images",
-    "grant_pattern",
-    "inspect_upload",
-    "layer_files",
-    "left_edits",
-    "list_own_data",
-    "list_upload",
-    "purge",
-    "purge_host",
-    "search_domains",
-    "search_network",
-    "search_users",
-    "snapshot_files",
-}
 _REFUSAL = re.compile(
     "unknown operation|may not request|only members of the deployment|is not authorized for|key socket"
 )
@@ -91,7 +72,7 @@ _REFUSAL = re.compile(
 class Scene:
     """``target`` and ``member`` run ``shop``. ``other`` has joined later, and relays the signed commands."""
 
-    def __init__(self, release, caller):
+    def __init__(self, caller):
         self.cluster = cluster = cluster_of(3, 1)
         self.target, self.member, self.other = cluster.hosts
         cluster.answer(self.other, "drain", {})
@@ -107,9 +88,6 @@ class Scene:
             cluster.answer(
                 self.target, *(("grant_cluster", terms) if wide else ("grant_role", {**terms, "app": "shop"}))
             )
-        if release:
-            replace_with_release(cluster, self.target, release)
-            cluster.run(10.0)
 
     def error(self, caller, name):
         """Send the operation with none of its own arguments, and return its error or None."""
@@ -170,16 +148,11 @@ def test_every_role_is_tried_and_every_operation_has_a_caller():
     assert set(" ".join(PERMITTED.values()).split()) == set(OPERATIONS)
 
 
-@pytest.mark.parametrize(
-    ("caller", "release"),
-    [(caller, "") if caller in ("member", "viewer") else long(caller, "") for caller in PERMITTED]
-    + [soak(caller, "0.17.0") for caller in PERMITTED if caller != "key socket"],
-)
-def test_a_caller_may_run_exactly_its_operations(caller, release):
-    scene, accepted, last = Scene(release, caller), set(), "leave" if caller == "socket" else "remove"
+@pytest.mark.parametrize("caller", [each if each in ("member", "viewer") else long(each) for each in PERMITTED])
+def test_a_caller_may_run_exactly_its_operations(caller):
+    scene, accepted, last = Scene(caller), set(), "leave" if caller == "socket" else "remove"
     for name in sorted([*OPERATIONS, "none"], key=lambda name: (name == last, name)):
         error = scene.error(caller, name)
         if error is None or not _REFUSAL.search(error.message):
             accepted.add(name)
-    unknown = AFTER_0_17 if release else set()
-    assert accepted == set(PERMITTED[caller].split()) - unknown
+    assert accepted == set(PERMITTED[caller].split())

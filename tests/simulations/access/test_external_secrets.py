@@ -18,7 +18,7 @@ from gary.spec import FailureAction, File, FileKind, Payload, Service, Spec, Upd
 from gary.spec.external import VALUE_BYTES_MAX, secret
 from simulations.cluster import Cluster
 from simulations.host import Host
-from tests.simulations.support import SEEDS, Safely, app, asked, cluster_of, growth, replace_with_release, settled
+from tests.simulations.support import SEEDS, Safely, app, asked, cluster_of, growth, settled
 
 pytestmark = pytest.mark.long
 
@@ -258,20 +258,6 @@ def test_an_unused_secret_survives_the_loss_of_any_two_nodes(former_users: tuple
         cluster.run(90.0)
     settled(cluster, SHOP, cluster.live()[0])
     assert values(cluster) == [b"first"] * 3
-
-
-def test_an_unused_secret_from_the_previous_release_gets_its_copies_when_the_last_node_is_upgraded() -> None:
-    cluster = cluster_of(4, 1)
-    for host in cluster.hosts:
-        replace_with_release(cluster, host, "0.17.0")
-    cluster.run(10.0)
-    put(cluster, b"first")
-    for host in cluster.hosts:
-        for _ in range(6):
-            cluster.run(10.0)
-            assert sum(len(each.agent.deployments) for each in cluster.hosts if each.agent) == 1
-        replace_with_release(cluster, host, "")
-    assert cluster.run_until(lambda: len(holders(cluster, DOCUMENT)) == 3, 60.0)
 
 
 @pytest.mark.parametrize("former_users", [(), (SHOP,)])

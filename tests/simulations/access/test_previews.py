@@ -23,7 +23,7 @@ from tests.simulations.deploy.test_from_compose import composed
 from tests.simulations.images.test_content import ONE
 from tests.simulations.networks.test_proxies import edge
 from tests.simulations.simulated_cli import run_gary
-from tests.simulations.support import asked, cluster_of, is_whole, planted, replace_with_release, settled
+from tests.simulations.support import cluster_of, is_whole, planted, settled
 from tests.simulations.traffic import Traffic
 
 pytestmark = pytest.mark.long
@@ -316,20 +316,3 @@ def test_a_pattern_that_could_fit_anything_is_refused(terms):
     cluster = cluster_of(1, 1)
     arguments = {"operator": cluster.operator(cluster.hosts[0], KEY).credential(""), "pattern": PATTERN, **terms}
     assert cluster.command(cluster.hosts[0], "grant_pattern", arguments).error["error"]["code"] == ErrorCode.BAD_REQUEST
-
-
-def test_gary_0_17_gives_the_key_nothing_and_removes_no_volumes():
-    scene = Scene()
-    scene.deploy(site())
-    replace_with_release(scene.cluster, scene.first, "0.17.0")
-    scene.cluster.run(15.0)
-    assert next(asked(scene.cluster, scene.first, "trust", {}))["grants"] == []
-    for scope in ("", "shop", "shop-pr-1", "proxy"):
-        with pytest.raises(CommandError, match="not authorized"):
-            scene.signed(ops.DEPLOY, scope, {"spec": to_json(site(scope or "shop-pr-2"))})
-    assert scene.run("status", app="shop-pr-1")["state"] == "whole", "an upgraded member answers"
-    assert "cannot check which domains" in scene.refusal("deploy", spec=to_json(site(replicas=2)))
-    assert (
-        "n0 runs Gary 0.17"
-        in scene.cluster.command(scene.cluster.hosts[1], "purge", {"app": "shop-pr-1"}).error["error"]["message"]
-    )

@@ -24,7 +24,7 @@ from gossip import Lane
 from simulations.cluster import Cluster
 from tests.simulations.access.test_trust import events, holds_secret, is_certified, refusal, root_of
 from tests.simulations.access.test_trust_attacks import payload
-from tests.simulations.support import cluster_of, replace_with_release
+from tests.simulations.support import cluster_of
 
 OWNER, THIEF = KeyPair(b"o" * 32).public, KeyPair(b"t" * 32).public
 FORKS = [KeyPair(bytes([number]) * 32) for number in range(1, 4)]
@@ -227,17 +227,3 @@ def test_grants_leave_room_in_the_ledger_for_expulsions_and_a_recovery():
     tell(cluster, other, owner, forgeries(owner, stolen, owner))
     assert trusts(other) == trusts(owner)
     assert len(ledger(other).operators[OWNER]) == 2000
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("urgent", [False, True])
-def test_rotations_work_in_both_directions_beside_a_release(urgent):
-    cluster = cluster_of(2, 1)
-    new, old = cluster.hosts
-    replace_with_release(cluster, old, "0.17.0")
-    cluster.run(10.0)
-    for host in (new, old):
-        answer = cluster.answer(host, "rotate", {"urgent": urgent})
-        cluster.run(40.0)
-        assert all(holds_secret(each, answer["root"]) and is_certified(each) for each in cluster.hosts)
-        assert cluster.sees_all()

@@ -35,7 +35,6 @@ from tests.simulations.support import (
     growth,
     is_whole,
     planted,
-    replace_with_release,
     settled,
 )
 from tests.simulations.traffic import EDGE, Traffic, traffic_of
@@ -294,19 +293,6 @@ def test_a_stopped_container_goes_when_its_replicated_data_has_failed_over() -> 
         (False, ContainerState.RUNNING)
     ]
     assert shop.safely.violations == []
-
-
-@pytest.mark.parametrize("command", ["restart", "stop"])
-def test_a_host_that_cannot_keep_containers_causes_a_refusal(command: str) -> None:
-    shop = Shop(hosts=3)
-    replace_with_release(shop.cluster, old := shop.cluster.hosts[2], "0.17.0")
-    shop.cluster.run(10.0)
-    refusal = shop.cluster.command(shop.cluster.hosts[0], command, {"app": "shop"}).error
-    assert f"cannot {command} shop: Gary on {old.name} is too old to keep containers" in str(refusal)
-    shop.cluster.run(10.0)
-    assert shop.containers() == shop.first
-    shop.ask("restart", 40.0, recreate=True)
-    assert len(shop.containers().keys() - shop.first.keys()) == 3
 
 
 def test_a_restart_starts_a_stopped_service() -> None:

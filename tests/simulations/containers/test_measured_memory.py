@@ -14,7 +14,7 @@ from gary.spec import Constraint, Order, Partition, Service, Spec, Update
 from simulations.memory_use import MemoryUse
 from tests.simulations.replicated import OFTEN, VOLUME
 from tests.simulations.status.test_what_if import facts_of
-from tests.simulations.support import Safely, cluster_of, first_of, growth, replace_with_release, settled, soak
+from tests.simulations.support import Safely, cluster_of, first_of, growth, settled, soak
 
 DATA = {"mounts": (VOLUME,), "partition": Partition.HOLD}
 FAILS_OVER = DATA | {"partition": Partition.FAILOVER, "replicate": OFTEN}
@@ -178,18 +178,6 @@ def test_a_rebalance_evens_out_memory_and_then_moves_nothing():
         0,
         [],
     )
-
-
-@pytest.mark.long
-def test_a_node_of_the_last_release_takes_a_measured_replica():
-    hosts = SmallHosts()
-    replace_with_release(hosts.cluster, hosts.third, "0.17.0")
-    hosts.cluster.run(5.0)
-    hosts.deploy("lost", 250, hosts.first)
-    hosts.deploy("full", 600, hosts.second)
-    hosts.cluster.run(30.0)
-    hosts.cluster.kill(hosts.first)
-    assert hosts.cluster.run_until(lambda: hosts.counts() == [0, 1, 1], 60.0)
 
 
 def test_a_further_replica_of_a_large_service_waits_and_if_accepted_is_killed_before_its_neighbours():

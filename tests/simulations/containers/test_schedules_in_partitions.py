@@ -11,7 +11,7 @@ from gary.core.deployments.jobs.last_hosts import WAIT_S
 from gary.spec import Spec
 from simulations.host import Host
 from tests.simulations.containers.test_schedules import DATA, HOUR, MINUTELY, THREE, World, Worlds, shop, start
-from tests.simulations.support import first_of, growth, replace_with_release
+from tests.simulations.support import first_of, growth
 
 __all__ = ["start"]
 pytestmark = pytest.mark.long
@@ -126,21 +126,6 @@ def test_status_lists_every_duplicate_of_a_last_host_that_was_cut_off(
     assert set(row["node_names"]) == {run.host.name for run in world.starts}
     show(*schedule_parts(world.ask("status"), with_runs=False))
     assert f"happened twice, on {' and '.join(row['node_names'])}" in " ".join(capsys.readouterr().out.split())
-
-
-@pytest.mark.parametrize("older", first_of("holder", "idle"))
-def test_a_peer_of_the_previous_release_changes_nothing_for_a_host_that_is_cut_off(start: Worlds, older: str) -> None:
-    world = start(shop(MINUTELY), epoch=12)
-    holder, (idle, other) = world.holder, idle_members(world)
-    replace_with_release(world.cluster, holder if older == "holder" else other, "0.17.0")
-    world.until(10)
-    world.cluster.cut(idle)
-    world.until(70)
-    world.cluster.heal()
-    world.until(130)
-    replace_with_release(world.cluster, holder, "")
-    world.until(190)
-    assert [(run.host, run.at_s) for run in world.starts] == [(holder, at_s) for at_s in (0, 60, 120, 180)]
 
 
 # At most once

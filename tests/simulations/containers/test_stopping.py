@@ -10,9 +10,8 @@ import pytest
 
 from gary.core.deployments.containers.removal import SLACK_S
 from gary.spec import DEFAULT_NETWORK, Constraint, Dependency, Mode, Network, Order, Partition, Service, Spec, Update
-from simulations.releases.archive import releases
 from tests.simulations.replicated import database
-from tests.simulations.support import Safely, cluster_of, replace_with_release, settled
+from tests.simulations.support import Safely, cluster_of, settled
 from tests.simulations.traffic import EDGE, Traffic, traffic_of
 
 STOP_S = 5.0
@@ -162,16 +161,6 @@ def test_a_dependent_that_never_exits_delays_a_removal_only_for_the_grace_period
     assert "db/1" not in signalled(traffic)
     traffic.cluster.run(2.0)
     assert "db/1" in signalled(traffic)
-
-
-@pytest.mark.long
-def test_a_removal_waits_for_the_containers_of_a_member_that_runs_an_older_release() -> None:
-    traffic = traffic_of(chain(), stop_s=STOP_S)
-    replace_with_release(traffic.cluster, traffic.cluster.hosts[2], releases()[-1])
-    traffic.cluster.run(10.0)
-    remove(traffic)
-    assert traffic.cluster.run_until(lambda: is_gone(traffic), 3 * STOP_S + 3.0)
-    assert [(signal.slot, signal.beside) for signal in traffic.signals[2:]] == [("api/1", ["db/1"]), ("db/1", [])]
 
 
 # Stopping services

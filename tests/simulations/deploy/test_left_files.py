@@ -10,7 +10,7 @@ from gary.runtime.other_containers import OtherMount
 from gary.spec import Mount, MountType, Service
 from gary.spec.caches import as_cache
 from tests.simulations.deploy.test_from_compose import composed, deploy, refusal, request, shop
-from tests.simulations.support import cluster_of, replace_with_release
+from tests.simulations.support import cluster_of
 
 SERVER = Service("db", image="custom")
 REDIS = Service("db", image="redis")
@@ -72,11 +72,3 @@ def test_a_script_can_repeat_a_take_over_although_the_stop_has_written_a_dump():
     deploy(cluster, shop(SERVER), take_over=True)
     cluster.hosts[1].projects.changed["shop-db-1"] = ["/data/dump.rdb"]
     assert not deploy(cluster, shop(SERVER), take_over=True)["created"]
-
-
-@pytest.mark.long
-def test_a_host_that_cannot_list_the_files_is_not_taken_over():
-    cluster = under_compose(SERVER)
-    replace_with_release(cluster, cluster.hosts[1], "0.17.0")
-    cluster.run(10.0)
-    assert f"Gary is too old on {cluster.hosts[1].name}" in refusal(cluster, shop(SERVER), take_over=True)

@@ -17,12 +17,11 @@ from gary.storage.base import Write
 from simulations.cluster import Cluster
 from simulations.content.images import make_image
 from simulations.host import Host
-from simulations.releases.archive import releases
 from tests.simulations.access import test_external_secrets as secrets
 from tests.simulations.backups import test_backups as backups
 from tests.simulations.containers.test_one_offs import Run
 from tests.simulations.replicated import database
-from tests.simulations.support import cluster_of, long, replace_with_release, settled
+from tests.simulations.support import cluster_of, long, settled
 
 MONTHS_S = 180 * 86_400.0
 
@@ -142,12 +141,9 @@ def test_a_command_on_an_outdated_node_is_applied_to_the_newest_version(absence,
     assert starts.on(others) <= {"api:2", "web:2"}
 
 
-def divided(spec: Spec, release: str = "") -> tuple[Cluster, Host, Host]:
+def divided(spec: Spec) -> tuple[Cluster, Host, Host]:
     """Return a cluster that runs ``spec``, a host of its majority, and a host that is cut off."""
     cluster = cluster_of(3, 1)
-    if release:
-        replace_with_release(cluster, cluster.hosts[1], release)
-        assert cluster.run_until(cluster.sees_all, 30.0)
     settled(cluster, spec).cut(cluster.hosts[2])
     cluster.run(20.0)
     return cluster, cluster.hosts[0], cluster.hosts[2]
@@ -274,19 +270,6 @@ def test_commands_on_an_outdated_node_do_not_bring_back_the_old_value_of_a_secre
     cluster.heal()
     assert not cluster.run_until(lambda: state_on(first).services["web"].files[0].payload.data != b"second", 60.0, 0.02)
     assert secrets.values(cluster) == [b"second"] * 4
-
-
-@pytest.mark.long
-def test_members_with_the_previous_release_run_the_same_merged_spec() -> None:
-    cluster, first, outdated = divided(shop("1"), releases()[-1])
-    settled(cluster, shop("2"), first)
-    scale(cluster, outdated, web=5)
-    starts = Starts(cluster)
-    assert healed(cluster) == {"api:2": 3, "web:2": 5}
-    assert starts.on(cluster.hosts) <= {"api:2", "web:2"}
-    cluster.hosts[1].wall_skew_s -= 600.0
-    scale(cluster, cluster.hosts[1], web=2)
-    assert healed(cluster) == {"api:2": 3, "web:2": 2}, "its later command counts, although its clock is behind"
 
 
 @pytest.mark.long

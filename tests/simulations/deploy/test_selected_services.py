@@ -15,7 +15,7 @@ from gary.spec import Origin, Pin, Service, Spec, Variant, to_json
 from simulations.cluster import Cluster
 from tests.gary.agent_double import AgentDouble
 from tests.simulations.replication.test_replication_commands import Console
-from tests.simulations.support import cluster_of, is_whole, replace_with_release, settled, soak
+from tests.simulations.support import cluster_of, is_whole, settled, soak
 
 pytestmark = pytest.mark.long
 
@@ -178,20 +178,6 @@ def test_a_deploy_goes_on_waiting_unless_somebody_else_deploys_the_same_service(
     it.while_waiting.append(lambda: it.cluster.answer(it.at, "deploy", request))
     assert ("was replaced by a later change" in it.deploy("--service db", exit_code)) == bool(exit_code)
     assert it.images().items() >= {"db": "db:2", other: "tools:2"}.items()
-
-
-@pytest.mark.soak
-def test_a_cluster_with_an_older_node_is_refused_what_that_would_misunderstand(it):
-    it.deploy()
-    replace_with_release(it.cluster, it.cluster.hosts[1], "0.17.0")
-    it.cluster.run(10.0)
-    it.services["db"]["x-gary"] = {"backup": {"dump": "postgres"}}
-    for host in it.cluster.hosts[:2]:
-        it.at = host
-        assert "--service needs Gary 0.18 on all nodes" in it.deploy("--service worker", 5)
-        assert "a dump of db without a healthcheck needs" in it.deploy("", 5)
-    it.services["db"]["healthcheck"] = {"test": "true"}
-    it.deploy()
 
 
 def shop(**images):

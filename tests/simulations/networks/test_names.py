@@ -17,7 +17,7 @@ from gary.core.io.io_requests import ApplyNetwork, RequestIo
 from gary.network.base import default_host_name
 from gary.runtime.base import ContainerState, StartRequest
 from gary.runtime.memory import Behaviour
-from gary.spec import Healthcheck, Mode, Network, Order, Service, Spec, Update, to_json
+from gary.spec import Healthcheck, Network, Order, Service, Spec, Update, to_json
 from gary.spec.model import Alias
 from simulations.checkers.base import Checker
 from simulations.cluster import Cluster
@@ -224,25 +224,3 @@ def test_hostnames_resolve_from_every_host_with_templates_and_domains() -> None:
         for replica in replicas:
             for name in (containers.host_name(replica), f"{containers.host_name(replica)}.grid.example"):
                 assert containers.reached(client, name) == {replica}, name
-
-
-@pytest.mark.long
-def test_released_and_current_nodes_share_a_network_and_an_upgrade_replaces_no_container() -> None:
-    cluster = Cluster(3, 1, has_private_networks=True)
-    for host in cluster.hosts[1:]:
-        host.release = "0.17.0"
-    cluster.form()
-    settled(cluster, shared("shop", service("web", "proxy", mode=Mode.GLOBAL)))
-
-    def applications(host: Host) -> list[str | None]:
-        status = cluster.answer(host, "status", {"app": "proxy"})
-        return [container.get("application") for container in status["network"]["containers"] if container["healthy"]]
-
-    assert [applications(host) for host in cluster.hosts] == [["shop"] * 3] * 3
-    before = cluster.started()
-    for host in cluster.hosts:
-        host.release = "" if host.release else "0.17.0"
-        cluster.restart(host)
-        cluster.run(5.0)
-    assert [applications(host) for host in cluster.hosts] == [["shop"] * 3] * 3
-    assert cluster.started() == before

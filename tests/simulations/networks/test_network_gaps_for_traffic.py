@@ -13,7 +13,7 @@ from simulations.cluster import Cluster
 from simulations.faults.replication import OFTEN
 from simulations.host import Host
 from tests.simulations.floating import Site, service
-from tests.simulations.support import app, cluster_of, first_of, replace_with_release, settled
+from tests.simulations.support import first_of, settled
 from tests.simulations.traffic import EDGE, Running, Traffic, traffic_of
 
 pytestmark = pytest.mark.long
@@ -130,19 +130,6 @@ def test_few_outdated_requests_arrive_after_a_gap_to_delay_the_next_lease(monkey
     cluster.run(1.0)
     assert Kind.GRANT in kinds
     assert len(kinds) < 120
-
-
-def test_a_replacement_on_a_node_of_the_previous_release_gives_way_to_the_original() -> None:
-    cluster = cluster_of(3, 1)
-    for host in cluster.hosts[1:]:
-        replace_with_release(cluster, host, "0.17.0")
-    cluster.run(10.0)
-    before = containers(settled(settled(cluster, app(3)), app(3, resilience=4)))
-    cluster.cut(cluster.hosts[0])
-    assert cluster.run_until(lambda: containers(cluster) != before, 20.0)
-    cluster.run(2.0)
-    cluster.heal()
-    assert cluster.run_until(lambda: containers(cluster) == before, 60.0, 0.5)
 
 
 @pytest.mark.parametrize("web", first_of(service(), service(ports=(), ingress=(Port(80, host=80),))))

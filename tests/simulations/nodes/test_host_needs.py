@@ -12,7 +12,7 @@ from gary.spec.host_data import EMPTY
 from tests.simulations.backups.test_backups import DB, Site, shop
 from tests.simulations.replicated import VOLUME, Replicated, database, snapshots
 from tests.simulations.simulated_cli import run_gary
-from tests.simulations.support import Safely, app, cluster_of, growth, is_whole, replace_with_release, settled
+from tests.simulations.support import Safely, app, cluster_of, growth, is_whole, settled
 
 pytestmark = pytest.mark.long
 
@@ -131,17 +131,6 @@ def test_an_update_to_the_address_of_another_host_moves_the_service_without_a_fa
     started = started_on(settled(cluster, app(1, ports=(PORT,))))
     settled(cluster, app(1, ports=(replace(PORT, host_ip=OTHER),)))
     assert (started, cluster.running()) == ({new.name}, {"web/1": [new.name]})
-
-
-def test_a_host_that_cannot_answer_is_tried_after_one_that_has_the_address():
-    cluster = cluster_of(3, 1)
-    for host in cluster.hosts[1:]:
-        replace_with_release(cluster, host, "0.17.0")
-    cluster.run(5.0)
-    assert settled(cluster, app(1, ports=(PORT,))).running() == {"web/1": [cluster.hosts[0].name]}
-    give(cluster, OTHER)
-    settled(cluster, app(1, name="blog", ports=(Port(80, host=80, host_ip=OTHER),)))
-    assert len(set(cluster.running()["web/1"])) == 2
 
 
 def test_replicated_data_is_copied_to_hosts_with_the_address_first_and_only_those_take_over():

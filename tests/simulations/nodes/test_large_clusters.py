@@ -11,12 +11,11 @@ from gary.core.nodes import advertising, node_profile
 from gary.core.nodes.cluster import Cluster as NodeTable
 from gary.storage.base import Table
 from gossip import Layered
-from gossip.membership import antientropy, view
+from gossip.membership import view
 from gossip.membership.swim import PEERS_MAX
 from simulations import fault_schedule
 from simulations.checkers.decisions import Decisions
 from simulations.cluster import Cluster
-from simulations.releases.archive import releases
 from simulations.run import Run
 from simulations.scenarios.model import Deployments, Hosts, RandomFaults, Scenario
 from simulations.visibility import ViewChecker
@@ -96,21 +95,6 @@ def test_after_a_rotation_a_node_looks_for_the_ca_key_among_a_sample(monkeypatch
     monkeypatch.setattr(NodeTable, "ca_key_holders", recorded)
     assert cluster.run_until(lambda: all(host.agent.standing.vouches for host in cluster.hosts), 60.0, 1.0)
     assert max(sizes) <= SAMPLED_NODES
-
-
-@pytest.mark.long
-def test_a_node_of_the_last_release_answers_a_comparison_with_sub_buckets(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(antientropy, "_DIVIDED_MEMBERS_MIN", 0)
-    cluster = Cluster(2, seed=1)
-    new, old = cluster.hosts
-    old.release = releases()[-1]
-    cluster.form()
-    cluster.run(3.0)
-    swim, answers = new.agent.swim, []
-    monkeypatch.setattr(swim._reconciliation, "versions", lambda peer, answer, now: answers.append(answer))
-    swim._view.digest.change(old.node, swim.publication(old.node), None)
-    assert cluster.run_until(lambda: bool(answers), 10.0)
-    assert old.node in {version.node for version in answers[0].versions}
 
 
 def test_stored_peers_are_replaced_when_they_go_down_and_not_when_others_return() -> None:

@@ -15,7 +15,7 @@ from tests.simulations.nodes.test_host_choices import report
 from tests.simulations.nodes.test_host_needs import codes, started_on
 from tests.simulations.replicated import VOLUME, Replicated, database
 from tests.simulations.simulated_cli import run_gary
-from tests.simulations.support import app, cluster_of, growth, is_whole, replace_with_release, settled
+from tests.simulations.support import app, cluster_of, growth, is_whole, settled
 from tests.simulations.volumes.test_ties import Tied, on
 
 pytestmark = pytest.mark.long
@@ -147,33 +147,6 @@ def test_replicated_data_fails_over_with_a_problem_that_a_move_back_ends():
     for target in (home, third):
         assert run_gary(cluster, new, "move", "shop/web", "--to", target.name)[0] == 0
         assert (host_of(cluster), MOVED in codes(cluster, target)) == (target, False)
-
-
-def test_an_upgrade_moves_nothing_and_then_keeps_it_where_it_runs():
-    cluster = cluster_of(3, 1)
-    for release in ("0.17.0", ""):
-        for host in cluster.hosts:
-            replace_with_release(cluster, host, release)
-            cluster.run(5.0)
-        if release:
-            started, host_before = started_on(settled(cluster, LOCAL)), host_of(cluster)
-    assert "may use 127.0.0.1:8080" in run_gary(cluster, host_before, "drain")[1]
-    assert started == set()
-
-
-@pytest.mark.parametrize("old", [0, 2])
-def test_beside_a_node_of_the_previous_release_it_comes_to_rest_after_a_failover(old):
-    cluster = cluster_of(4, 1)
-    replace_with_release(cluster, cluster.hosts[old], "0.17.0")
-    cluster.run(5.0)
-    host = host_of(settled(cluster, LOCAL, cluster.hosts[1]))
-    cluster.kill(host)
-    cluster.run(40.0)
-    cluster.start(host)
-    cluster.run(60.0)
-    started = started_on(cluster)
-    cluster.run(120.0)
-    assert (started, host_of(cluster) is host or MOVED in codes(cluster, host)) == (set(), True)
 
 
 NAMES = ("host.docker.internal:host-gateway",)

@@ -17,7 +17,7 @@ from tests.simulations.backups.test_backups import DB, DUMPING, shop
 from tests.simulations.backups.test_replicated_backups import ReplicatedSite
 from tests.simulations.disk_changes import delete
 from tests.simulations.replicated import live_data, serving, snapshots
-from tests.simulations.support import replace_with_release, settled
+from tests.simulations.support import settled
 
 pytestmark = pytest.mark.long
 
@@ -175,15 +175,3 @@ def test_accepting_the_loss_of_data_outlasts_a_power_cut() -> None:
     it.cluster.kill(host)
     it.cluster.start(host)
     it.until(it.cluster.running)
-
-
-def test_a_restore_lasts_with_holders_of_the_previous_release() -> None:
-    it = Scene(Partition.FAILOVER, has_dump=True)
-    for holder in it.holders:
-        replace_with_release(it.cluster, holder, "0.17.0")
-        it.cluster.run(5.0)
-    restore_backup(it)
-    it.cluster.run(1.0)
-    it.cluster.kill(it.home)
-    assert not it.runs_on_old_data(40.0)
-    assert (len(serving(it.cluster)), len(it.store.loads)) == (1, 1)

@@ -18,7 +18,7 @@ from tests.simulations.notifications.test_notifications import QUIET_S, Phone
 from tests.simulations.replicated import Replicated, database
 from tests.simulations.replication.test_deploying_replication import planned
 from tests.simulations.status.test_what_if import facts_of
-from tests.simulations.support import app, cluster_of, settled, soak
+from tests.simulations.support import app, cluster_of, settled
 
 pytestmark = pytest.mark.long
 EVERYWHERE = Service("logs", image="img", mode=Mode.GLOBAL)
@@ -92,9 +92,8 @@ def test_no_promotion_is_advised_when_the_host_with_the_copy_dies() -> None:
     assert "promote" not in phone.next(40.0)
 
 
-@pytest.mark.parametrize("release", ["", soak("0.17.0")])
-def test_a_voter_gets_no_data_and_lets_two_hosts_fail_over_in_both_directions(release: str) -> None:
-    it = Replicated(2, release=release)
+def test_a_voter_gets_no_data_and_lets_two_hosts_fail_over_in_both_directions() -> None:
+    it = Replicated(2)
     voter = add_voter(it.cluster)
     voter.lacks_btrfs = False
     home = it.deploy(database())

@@ -9,7 +9,7 @@ import pytest
 from gary.core.replication.failover.protocol import LEASE_S, RENEW_S, WAIT_S
 from gary.spec import Partition
 from gary.spec.replication import Replicate
-from tests.simulations.replicated import OFTEN, Replicated, database, live_data
+from tests.simulations.replicated import OFTEN, live_data
 from tests.simulations.replication.test_last_writes import status_of, stop_agent, written_until_s
 from tests.simulations.replication.test_replication import group_on, with_copies
 from tests.simulations.support import first_of, soak
@@ -263,20 +263,3 @@ def test_a_failover_reports_a_true_bound_of_the_lost_writes(is_only_cut_off):
     (entry,) = group_on(successor).local.state.data.group_entries.values()
     bound_s = entry.takeover.lost_s if is_only_cut_off else entry.takeover.lost_if_down_s
     assert 0 <= bound_s - (served_s - written_until_s(home, live_data(successor))) <= RENEW_S + 2
-
-
-def test_older_nodes_are_among_five_voters_and_take_over():
-    world = Replicated(5, release="0.17.0")
-    home = world.deploy(database())
-    world.cluster.run(20.0)
-    home.release = ""
-    world.cluster.restart(home)
-    assert keeps_serving(world, home, 20.0)
-    assert len(voters_of(world, home)) == 5
-    world.cluster.kill(next(host for host in world.cluster.hosts if host not in world.holders()))
-    assert keeps_serving(world, home, 25.0)
-    assert voters_of(world, home) == set(world.cluster.live())
-
-    world.cluster.kill(home)
-    assert keeps_serving(world, world.until_served(25.0), 20.0)
-    assert world.safely.violations == []

@@ -93,7 +93,7 @@ def test_no_stale_timer_fires_and_no_expired_timer_is_kept() -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    "options", [("--for", "40s", "--faults"), pytest.param(("mixed-versions",), marks=pytest.mark.soak)]
+    "options", [("--for", "40s", "--faults"), pytest.param(("rolling-restart",), marks=pytest.mark.soak)]
 )
 def test_equal_seeds_give_equal_traces_whatever_the_hash_seed(options: tuple[str, ...]) -> None:
     options = (*options, "--nodes", "7", "--deployments", "2", "--seed")
@@ -119,7 +119,7 @@ def test_a_home_that_loses_its_voters_gives_equal_traces_whatever_the_hash_seed(
     "options",
     [
         ("--for", "60s", "--faults", "--deployments", "3"),
-        pytest.param(("mixed-versions", "--deployments", "3"), marks=pytest.mark.soak),
+        pytest.param(("rolling-restart", "--deployments", "3"), marks=pytest.mark.soak),
         pytest.param(("registry-loss",), marks=pytest.mark.soak),
     ],
 )

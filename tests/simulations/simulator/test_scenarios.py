@@ -110,9 +110,6 @@ def test_all_errors_are_reported_together_with_line_and_key() -> None:
         ('[[faults]]\nkind = "scale"\napp = "nothing"\n', "unknown deployment"),
         ("[[deployments]]\n[[deployments]]\n", "duplicate deployment name"),
         ('[[deployments]]\ncount = 3\n[[faults]]\nkind = "remove"\napp = "app-4"\n', "app-1 to app-3"),
-        ('[[hosts]]\nrelease = "0.0.9"\n', "unknown release '0.0.9'; available: "),
-        ('[[hosts]]\nrelease = "0.17.0"\nversion = "next"\n', "reports its own version"),
-        ('[[faults]]\nkind = "upgrade"\nrelease = "0.0.9"\n', "unknown release"),
         ("[chance.kinds]\nfire = 1\n", "unknown fault kind"),
         ("[[hosts]]\nlabels = 3\n", "not a table"),
         ("faults = 3\n", "not a list"),
@@ -154,7 +151,7 @@ def test_the_expected_built_in_scenarios_exist() -> None:
     assert names() == [
         *("bad-day", "broken-hosts", "changing-secrets"),
         *("clock-chaos", "failover", "flapping-links", "floating-address", "maintenance", "majority-loss"),
-        *("mixed-versions", "moving-data", "one-left-standing"),
+        *("moving-data", "one-left-standing"),
         *(
             "poison-document",
             "registry-loss",

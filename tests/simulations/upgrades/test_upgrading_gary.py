@@ -6,7 +6,6 @@ from typing import Any
 
 import pytest
 
-from gary import __version__
 from gary.core.agent import Agent
 from gary.core.io.effects import Effect
 from gary.core.messaging.messages import Invitation
@@ -16,29 +15,9 @@ from gary.model.identity import Generation
 from gossip import Status
 from simulations.cluster import Cluster
 from simulations.host import Host
-from simulations.releases.archive import releases
-from tests.simulations.support import Safely, app, settled
+from tests.simulations.support import app
 
 pytestmark = pytest.mark.long
-
-
-def cluster_with(*versions: str, **options: Any) -> Cluster:
-    """Return a cluster with a host for each of the released ``versions``. An empty one is the current code."""
-    cluster = Cluster(len(versions), seed=1, **options)
-    for host, release in zip(cluster.hosts, versions, strict=True):
-        host.release, host.version = release, __version__
-    cluster.form()
-    cluster.run(2.0)
-    return cluster
-
-
-def change(cluster: Cluster, host: Host, release: str) -> None:
-    """Stop the agent on ``host`` and start ``release`` on the same disk. An empty ``release`` is the current code."""
-    cluster.stop(host)
-    host.release = release
-    cluster.start(host)
-    assert cluster.run_until(cluster.sees_all, 30.0)
-    cluster.run(2.0)
 
 
 def refusal(cluster: Cluster, host: Host, operation: str, arguments: dict[str, object]) -> str:
@@ -48,21 +27,6 @@ def refusal(cluster: Cluster, host: Host, operation: str, arguments: dict[str, o
     error: Any = reply.error["error"]
     assert error["code"] == ErrorCode.REFUSED
     return f"{error['message']} {error['hint']}"
-
-
-def test_no_container_starts_or_stops_during_upgrade_and_downgrade() -> None:
-    old = releases()[-1]
-    cluster = cluster_with(*[old] * 4)
-    watch = Safely()
-    cluster.watch(watch)
-    settled(cluster, app(4))
-    running = cluster.started()
-    for release in ("", old):
-        for host in cluster.hosts:
-            change(cluster, host, release)
-            assert cluster.started() == running
-            assert {cluster.answer(at, "status", {"app": "shop"})["state"] for at in cluster.hosts} == {"whole"}
-    assert watch.violations == []
 
 
 @pytest.mark.parametrize("count", [2, 5])

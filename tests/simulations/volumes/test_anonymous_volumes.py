@@ -12,25 +12,21 @@ from gary.spec.caches import as_cache
 from simulations.content.host_data import Run
 from simulations.faults.replication import OFTEN
 from tests.simulations.deploy.test_from_compose import ANONYMOUS, VOLUME, composed, shop
-from tests.simulations.support import cluster_of, is_whole, long, replace_with_release, soak
+from tests.simulations.support import cluster_of, is_whole
 
 DB = Service("db", image="db")
-LAST = "0.17.0"
-HOME, OTHERS, ALL = slice(2, 3), slice(0, 2), slice(0, 3)
 
 
 class Shop:
     """``db`` runs on ``home``. Its only volume is one that its image declares."""
 
-    def __init__(self, *services, hosts=3, release="", take_over=False, writes=True):
+    def __init__(self, *services, hosts=3, take_over=False, writes=True):
         self.cluster = cluster = cluster_of(hosts, 1, has_private_networks=True)
         self.at, *_, last = cluster.hosts
         cluster.registry.volumes["db"] = ("/db",)
         cluster.registry.not_writing.update(() if writes else ["db"])
         if take_over:
             last.projects.containers = [composed("db", OtherMount("/db", volume=ANONYMOUS))]
-        if release:
-            self.install(release, *cluster.hosts)
         self.plan = self.deploy(*services, **({"take_over": True} if take_over else {}))
         self.settle()
         self.home = self.host
@@ -51,15 +47,6 @@ class Shop:
         for host in self.cluster.live():
             self.cluster.driver.skip_time(host, 2 * FORGET_AFTER_S)
         self.cluster.run(70.0)
-
-    def install(self, release, *hosts):
-        for host in hosts:
-            if release:
-                replace_with_release(self.cluster, host, release)
-            else:
-                host.release = ""
-                self.cluster.restart(host)
-            self.cluster.run(3.0)
 
     def ask(self, operation, **arguments):
         return self.cluster.answer(self.at, operation, {"app": "shop", **arguments})
@@ -118,10 +105,9 @@ def test_the_slot_waits_for_its_host_for_any_length_of_time(take_over):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("is_stopped", "release"), [(False, ""), (True, ""), (False, LAST)])
-def test_a_move_takes_the_home_along(is_stopped, release):
+@pytest.mark.parametrize("is_stopped", [False, True])
+def test_a_move_takes_the_home_along(is_stopped):
     it = Shop()
-    it.install(release, it.other)
     if is_stopped:
         it.ask("stop")
         it.settle()
@@ -217,29 +203,6 @@ def test_a_cache_fails_over_and_does_not_return_to_old_contents():
     it.deploy(DB)
     it.settle()
     it.check_outage()
-
-
-@pytest.mark.parametrize(
-    ("release", "upgraded", "is_stopped"),
-    [
-        *(long(LAST, HOME, False), long(LAST, OTHERS, False), long(LAST, ALL, True)),
-        *(soak(LAST, HOME, True), soak(LAST, OTHERS, True), soak(LAST, ALL, False)),
-    ],
-)
-def test_a_running_application_gets_the_rule_at_the_upgrade(release, upgraded, is_stopped):
-    it = Shop(release=release)
-    if is_stopped:
-        it.ask("stop")
-        it.settle()
-    before = it.cluster.started()
-    it.install("", *it.hosts[upgraded])
-    it.settle()
-    assert it.cluster.started() == before
-    it.switch_off(it.home)
-    if is_stopped:
-        it.ask("start")
-        it.cluster.run(10.0)
-    it.check_held_until_start_of(it.home)
 
 
 @pytest.mark.long

@@ -12,7 +12,7 @@ from gary.runtime.memory import Behaviour
 from gary.spec import Constraint, Mount, MountType, Partition, RestartCondition, RestartPolicy, Service, Spec, to_json
 from gary.spec.limits import CREATE_HOST_PATH
 from simulations.faults.replication import OFTEN
-from tests.simulations.support import asked, cluster_of, growth, is_whole, replace_with_release
+from tests.simulations.support import asked, cluster_of, growth, is_whole
 
 OWN = Mount(MountType.VOLUME, "certs", "/certs")
 EXTERNAL = Mount(MountType.VOLUME, "", "/certs", read_only=True, external_name="front_certs")
@@ -331,25 +331,3 @@ def test_data_is_either_replicated_or_used_by_another_application():
     world.cluster.run(10.0)
     world.deploy(replicated)
     assert "has front_certs in its replicated storage" in world.refusal("deploy", spec=to_json(mail(NAMED)))
-
-
-@long
-def test_a_reader_from_before_the_upgrade_stays_until_its_next_deploy():
-    world = World()
-    for host in world.cluster.hosts:
-        replace_with_release(world.cluster, host, "0.17.0")
-    world.wait(world.cluster.sees_all)
-    world.deploy(front())
-    world.deploy(mail(EXTERNAL))
-    former = world.home
-    for host in world.cluster.hosts:
-        replace_with_release(world.cluster, host, "")
-        world.cluster.run(5.0)
-    world.switch("stop")
-    assert "would keep the old copy" in world.refusal("move", app="front", slot="proxy/1")
-    world.switch("start")
-    starts = world.starts(former)
-    world.deploy(mail(EXTERNAL))
-    assert world.starts(former) == starts
-    world.move(world.other())
-    world.wait_together()

@@ -15,7 +15,7 @@ from gary.spec.upload_modes import hash_modes
 from simulations.cluster import Cluster
 from tests.simulations.replication.test_data_coverage import Shop, compose
 from tests.simulations.simulated_cli import run_gary
-from tests.simulations.support import is_whole, replace_with_release
+from tests.simulations.support import is_whole
 from tests.simulations.volumes.test_initial_contents import (
     DATA,
     beside,
@@ -247,23 +247,6 @@ def test_an_edit_arrives_in_the_unwritten_directory_of_a_removed_application(lef
     answer = deploy(cluster, shop(beside("tree:2")))
     assert on_disks(cluster) == [{DATA: expected}]
     assert ("differs from your copy and is kept" in str(answer["warnings"])) is (left == expected)
-
-
-def test_a_directory_on_an_older_host_is_edited_only_after_its_upgrade() -> None:
-    cluster = cluster_with_data()
-    replace_with_release(cluster, old := cluster.hosts[1], "0.17.0")
-    cluster.run(10.0)
-    there = (Constraint("node.hostname", True, old.name),)
-    deploy(cluster, shop(beside("tree:1"), constraints=there), at=1)
-    before = containers(cluster)
-    assert deploy(cluster, shop(beside("tree:2"), constraints=there))["kept_mounts"] == ["data"]
-    assert causes(cluster, "tree:2") == ["old_agent"]
-    replace_with_release(cluster, old, "")
-    cluster.run(10.0)
-    deploy(cluster, shop(beside("tree:1"), constraints=there))
-    assert containers(cluster) == before
-    deploy(cluster, shop(beside("tree:2"), constraints=there))
-    assert on_disks(cluster) == [{DATA: "tree:2"}]
 
 
 def test_a_replicated_directory_gets_edits_also_after_a_failover_until_it_is_written() -> None:

@@ -11,8 +11,6 @@ from gary.spec.changes import scaled
 from gary.spec.older_specs import LABEL
 from simulations.content.placeholders import filled
 from tests.simulations.replication.test_data_coverage import Shop
-from tests.simulations.support import asked
-from tests.simulations.upgrades.test_upgrading_gary import change
 
 MYSQL = "/usr/local/mysql"
 
@@ -31,23 +29,6 @@ def as_before(spec, *, heals):
         if name in heals:
             service.pop("partition", None)
     return plain
-
-
-def deploy_as_before(it, spec, *, heals):
-    for host in it.cluster.hosts:
-        host.files.own[MYSQL] = "tree:theirs"
-    list(asked(it.cluster, it.cluster.hosts[0], "deploy", {"spec": as_before(spec, heals=heals)}))
-    assert it.becomes_whole()
-
-
-def upgrade_without_a_restart(it):
-    before = [host.engine.living(it.cluster.clock.now) for host in it.cluster.hosts]
-    for host in it.cluster.hosts:
-        change(it.cluster, host, "")
-        it.cluster.run(5.0)
-    it.cluster.run(30.0)
-    assert [host.engine.living(it.cluster.clock.now) for host in it.cluster.hosts] == before
-    assert it.becomes_whole()
 
 
 @pytest.mark.parametrize("path", [MYSQL, "/etc/pihole", "/usr/share/elasticsearch/data", "/lib/app", "/usr/lib/unifi"])
@@ -84,36 +65,6 @@ def test_a_service_waits_for_the_host_with_its_directory():
         host.files.own.setdefault(MYSQL, "empty")
     it.lose_host_of("db")
     assert not it.cluster.running()
-
-
-@pytest.mark.long
-def test_a_running_service_gets_its_home_at_the_upgrade():
-    it = Shop(release="0.17.0")
-    deploy_as_before(it, shop(db=[f"{MYSQL}:/data"]), heals=["db"])
-    upgrade_without_a_restart(it)
-    assert [row["source"] for row in it.ask("status")["data"]] == [MYSQL]
-    it.lose_host_of("db")
-    assert not it.cluster.running()
-
-
-@pytest.mark.long
-def test_the_upgrade_leaves_two_writers_of_a_path_on_their_hosts_and_a_deploy_does_not_choose():
-    it, spec = Shop(release="0.17.0"), shop(one=[f"{MYSQL}:/data"], two=[f"{MYSQL}:/data"], web=[f"{MYSQL}:/data:ro"])
-    deploy_as_before(it, spec, heals=["one", "two"])
-    assert it.host_of("one") is not it.host_of("two")
-    upgrade_without_a_restart(it)
-    with pytest.raises(CommandError, match=f"its services have written {MYSQL} on"):
-        it.up(spec)
-    it.lose_host_of("one")
-    assert "one/1" not in it.cluster.running()
-
-
-@pytest.mark.long
-def test_the_upgrade_adds_no_directory_to_replicated_data():
-    it, keys = Shop(release="0.17.0"), {"volumes": ["data:/data", f"{MYSQL}:/more"], "x-gary": {"replicate": True}}
-    deploy_as_before(it, shop(db=keys), heals=[])
-    upgrade_without_a_restart(it)
-    assert all(MYSQL in host.files.own for host in it.cluster.hosts)
 
 
 @pytest.mark.long

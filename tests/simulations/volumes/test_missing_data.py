@@ -14,7 +14,7 @@ from simulations.checkers.base import Checker
 from simulations.content.directories import TMPFS
 from tests.simulations.disk_changes import delete, unmount
 from tests.simulations.replicated import OFTEN
-from tests.simulations.support import app, asked, cluster_of, growth, long, replace_with_release, settled
+from tests.simulations.support import app, asked, cluster_of, growth, long, settled
 
 VOLUME = Mount(MountType.VOLUME, "data", "/data")
 PATH = Mount(MountType.BIND, "/mnt/disk", "/data")
@@ -27,13 +27,10 @@ def database(mount=VOLUME, **more):
 
 
 class Shop:
-    def __init__(self, spec=None, hosts=2, release=""):
+    def __init__(self, spec=None, hosts=2):
         self.cluster = cluster_of(hosts, 1)
         for host in self.cluster.hosts:
             host.files.own[PATH.source], host.data.disks = EMPTY, {PATH.source}
-            if release:
-                replace_with_release(self.cluster, host, release)
-        self.cluster.run(3.0 * bool(release))
         settled(self.cluster, spec or database())
         (self.home,) = (host for host in self.cluster.hosts if host.data.contents)
         self.other = next((host for host in self.cluster.hosts if host is not self.home), self.home)
@@ -265,25 +262,3 @@ def test_exported_data_is_watched_while_no_service_mounts_it():
     it.deploy(database())
     assert "data_missing" in it.problems()
     assert it.key not in it.home.data.contents
-
-
-@pytest.mark.long
-def test_a_start_without_the_anonymous_volumes_under_0_17_is_a_problem_until_it_is_accepted():
-    it = Shop(database(ANONYMOUS), hosts=3, release="0.17.0")
-    it.cluster.kill(it.home)
-    assert it.serves()
-    for host in it.cluster.hosts:
-        host.release = ""
-    for host in it.cluster.live():
-        it.cluster.restart(host)
-    it.cluster.start(it.home)
-    it.cluster.run(5.0)
-    it.deploy(database(ANONYMOUS, image="newer"))
-    assert it.home.name in it.problems()["data_left_behind"]["cause"]
-    it.do("accept", slot="web/1")
-    it.do("stop")
-    it.do("start")
-    it.do("move", slot="web", to=it.home.name)
-    it.cluster.run(10.0)
-    assert it.cluster.running() == {"web/1": [it.home.name]}
-    assert not it.problems()

@@ -20,7 +20,7 @@ from simulations.checkers.moved_data import MovedData
 from simulations.content.host_data import TORN, Run
 from simulations.host import Host
 from simulations.operator_commands import CommandLog, IssuedCommand
-from tests.simulations.support import Safely, app, cluster_of, is_whole, long, replace_with_release, settled
+from tests.simulations.support import Safely, app, cluster_of, is_whole, long, settled
 
 VOLUME = Mount(MountType.VOLUME, "data", "/data")
 ANONYMOUS = Mount(MountType.VOLUME, "", "/var/lib/database")
@@ -384,17 +384,6 @@ def test_a_target_that_violates_a_constraint_is_refused() -> None:
     it.cluster.run(10.0)
     with pytest.raises(CommandError, match=f"{it.target.name}: constraint node.hostname"):
         it.begin()
-
-
-@pytest.mark.long
-def test_a_member_with_an_older_release_keeps_up_with_a_move() -> None:
-    it = Moving(WITH_READER)
-    older = next(h for h in it.cluster.hosts if h.agent.deployments and h not in (it.source, it.other))
-    replace_with_release(it.cluster, older, "0.17.0")
-    it.cluster.run(10.0)
-    it.begin()
-    it.until("done")
-    it.ends_on(it.target)
 
 
 @pytest.mark.long

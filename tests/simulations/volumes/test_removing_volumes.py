@@ -206,14 +206,13 @@ def test_a_home_that_returns_deletes_its_data_and_a_later_deploy_keeps_its_own(k
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("later", ["running", "removed", "removed by 0.17"])
+@pytest.mark.parametrize("later", ["running", "removed"])
 def test_a_late_purge_leaves_the_data_of_a_later_deploy(later):
     """The only node that knows that the home has yet to answer is away during the later deploy."""
     cluster = start(replace(PLAIN, resilience=2), count=2)
     home = home_of(cluster)
     (other,) = others(cluster, home)
     instances = purge(cluster, other)["instances"]
-    home.release = "0.17.0" if "0.17" in later else ""
     cluster.restart(home)
     cluster.run(10.0)
     settled(cluster, app(1, mounts=(VOLUME,), constraints=(Constraint("node.hostname", True, home.name),)), other)
@@ -221,7 +220,6 @@ def test_a_late_purge_leaves_the_data_of_a_later_deploy(later):
     if later != "running":
         cluster.answer(other, "remove", {"app": "shop"})
         cluster.run(10.0)
-    home.release = ""
     cluster.restart(home)
     cluster.run(10.0)
     written = runs_on(home)

@@ -11,14 +11,12 @@ from gary.core.deployments.updates.choose_settings import reason_to_stop_first
 from gary.model.errors import CommandError
 from gary.runtime.base import ContainerState
 from gary.runtime.memory import Behaviour
-from gary.spec import to_json
 from gary.spec.hooks import exclusive_hook
 from simulations.content.image_builder import DeclaredImage
 from tests.gary.spec.test_ties import AWAITED, HEAL, HOST, logs, mounts, ports, shop
 from tests.simulations.replication.test_data_coverage import Shop, outcomes
 from tests.simulations.simulated_cli import run_gary
-from tests.simulations.support import asked, soak
-from tests.simulations.upgrades.test_upgrading_gary import change
+from tests.simulations.support import soak
 
 pytestmark = pytest.mark.long
 
@@ -175,24 +173,6 @@ def test_both_sides_of_a_partition_come_together_again():
     assert it.settles_on_one_host()
 
 
-def test_a_spec_of_0_17_stays_apart_until_its_next_deploy():
-    it, spec = Tied(release="0.17.0"), shop(**PAGES["hook"], log=LOG, api=LOGGED, proxy=mounts("site:/s:ro", **HOST))
-    plain = json.loads(json.dumps(to_json(spec)).replace("gary.release", "other"))
-    list(asked(it.cluster, it.cluster.hosts[0], "deploy", {"spec": plain}))
-    assert it.becomes_whole()
-    before = it.cluster.started()
-    for host in it.cluster.hosts:
-        change(it.cluster, host, "")
-        it.cluster.run(5.0)
-    it.ask("scale", services={"api": 2})
-    it.cluster.run(20.0)
-    assert len(it.hosts()) == 3
-    assert before.items() <= it.cluster.started().items()
-    it.up(spec)
-    assert it.settles_on_one_host()
-    assert it.host_of("web").name in dict(it.runs.values())
-
-
 def test_a_deploy_is_refused_if_ports_constraints_or_data_keep_tied_services_apart():
     it = Tied()
     one, two = it.cluster.hosts[:2]
@@ -300,25 +280,6 @@ def test_the_users_of_a_volume_in_memory_fail_over_together_and_its_job_runs_aga
     first, second = it.host_of("web"), it.leave("loss", "web")
     assert it.cluster.running().keys() == {"web/1", "proxy/1"}
     assert sorted(name for name, _ in it.runs.values()) == sorted([first.name, second.name])
-
-
-def test_a_volume_in_memory_of_0_17_stops_being_data_at_the_next_deploy_without_a_restart():
-    it, spec = Tied(release="0.17.0"), shop(**IN_MEMORY)
-    plain = to_json(spec)
-    for service in plain["services"].values():
-        if service.pop("exclude_data") and not service["mounts"][0].get("read_only"):
-            service["partition"] = "hold"
-    list(asked(it.cluster, it.cluster.hosts[0], "deploy", {"spec": plain}))
-    assert it.settles_on_one_host()
-    before = it.cluster.started()
-    for host in it.cluster.hosts:
-        change(it.cluster, host, "")
-        it.cluster.run(5.0)
-    assert it.prediction("web")["outcome"] == "stays_down"
-    it.up(spec)
-    assert it.cluster.started() == before
-    it.leave("loss", "web")
-    assert it.cluster.running().keys() == {"web/1", "proxy/1"}
 
 
 def test_two_containers_neither_overlap_on_a_volume_in_memory_nor_divide_it():

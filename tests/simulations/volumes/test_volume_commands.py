@@ -108,38 +108,31 @@ def crash_during_the_import_of_a_restore(it):
     it.go_back(other)
 
 
-FAILURES_OF_0_17 = {
-    lose_the_host_of_an_images_volume: "has no data in anonymous",
-    restart: "has lost its container's files",
-    stop_and_start: "has lost its container's files",
-    prune_during_a_stop: "has removed a stopped service's volume",
-    scale_with_a_volume: "has no data",
-    restart_after_a_boot: "version 0",
-    scale_while_cut_off: "version 0",
-    stop_on_hold: "version 0",
-    run_on_hold: "has old data",
-    miss_the_first_deploy: "on the isolated h3 has no data",
-    lose_the_home_after_a_restore: "that a restore has undone",
-    lose_the_home_after_going_back_to_a_snapshot: "that a restore has undone",
-    crash_during_the_import_of_a_restore: "the previous data is the backup",
-}
+STEPS = (
+    lose_the_host_of_an_images_volume,
+    restart,
+    stop_and_start,
+    prune_during_a_stop,
+    scale_with_a_volume,
+    restart_after_a_boot,
+    scale_while_cut_off,
+    stop_on_hold,
+    run_on_hold,
+    miss_the_first_deploy,
+    lose_the_home_after_a_restore,
+    lose_the_home_after_going_back_to_a_snapshot,
+    crash_during_the_import_of_a_restore,
+)
 
 
-def run(steps, release=""):
-    steps(it := RestoreSequence(Simulated(1, release)))
+def run(steps):
+    steps(it := RestoreSequence(Simulated(1)))
     it.finish()
 
 
-@pytest.mark.parametrize("steps", FAILURES_OF_0_17)
+@pytest.mark.parametrize("steps", STEPS)
 def test_a_command_keeps_the_data_and_the_version_or_is_refused(steps):
     run(steps)
-
-
-@pytest.mark.soak
-@pytest.mark.parametrize("steps", FAILURES_OF_0_17)
-def test_the_oracle_finds_the_faults_of_gary_0_17(steps):
-    with pytest.raises(AssertionError, match=FAILURES_OF_0_17[steps]):
-        run(steps, "0.17.0")
 
 
 def test_a_redeploy_without_replication_waits_for_the_home_of_a_replicated_anonymous_volume():

@@ -272,7 +272,7 @@ def test_a_released_slot_that_also_reads_old_data_records_its_new_home_once() ->
 
 
 def test_the_document_of_a_host_that_missed_a_removal_does_not_undo_later_home_records() -> None:
-    it = Sequence(Simulated(9, ""))
+    it = Sequence(Simulated(9))
     it.deploy("h1", File("heal", {"web": "state", "db": "path uploads"}, groups={"web": "web"}))
     it.settle()
     it.power_off("h1")
@@ -297,7 +297,7 @@ def test_the_document_of_a_host_that_missed_a_removal_does_not_undo_later_home_r
 
 
 def test_a_host_that_knew_a_group_by_another_slot_gets_a_copy() -> None:
-    it = Sequence(Simulated(54, ""))
+    it = Sequence(Simulated(54))
     it.deploy("h2", File("failover", {"web": "uploads", "db": "path state"}))
     it.wait(0.3)
     it.stop("h2", "db")
@@ -355,7 +355,7 @@ def test_a_move_waits_for_the_last_writes_of_a_member_that_is_still_stopping() -
 
 
 def test_a_member_that_was_stopped_when_its_group_ended_does_not_block_the_export() -> None:
-    it = Sequence(Simulated(84, ""))
+    it = Sequence(Simulated(84))
     it.deploy("h2", File("heal", {"web": "state uploads", "db": "path"}))
     it.wait(0.3)
     it.stop("h1", "db")

@@ -13,9 +13,6 @@ import shutil
 import signal
 import socket
 import struct
-import subprocess
-import sys
-from functools import partial
 from pathlib import Path
 from urllib.parse import quote
 
@@ -30,7 +27,6 @@ from gary.network.cluster_socket.http_server import CONNECTIONS_MAX
 from gary.network.cluster_socket.request_heads import HEADERS_MAX, LINE_BYTES_MAX, read_head
 from gary.network.cluster_socket.supervisor import ClusterSocketServers
 from gary.system import child_processes
-from simulations.releases.archive import read
 
 OWN = "ab" * 32
 NETWORKS = (ListedNetwork("proxy", "proxy", "10.130.0.0/20"), ListedNetwork("edge_back", "back", "10.131.0.0/20"))
@@ -243,29 +239,6 @@ def test_a_new_agent_replaces_a_server_whose_library_was_updated(host, monkeypat
     host.restart_agent()
     assert (host.serve(listing(web("1"))), host.names()) == (identity, ["/shop-web-1"])
     assert host.server_pid() != first
-
-
-@pytest.mark.long
-def test_the_socket_stays_the_same_through_an_upgrade_from_0_17_and_a_downgrade(host, tmp_path):
-    command = ["git", "archive", "--output", tmp_path / "old.zip", read("0.17.0")[0], "gary"]
-    subprocess.run(command, cwd=Path(__file__).parents[4], check=True)
-    shutil.unpack_archive(tmp_path / "old.zip", tmp_path / "old")
-    program = """
-import asyncio, os, pathlib, sys
-sys.path[:] = map(os.path.realpath, sys.path)  # 0.17 imports as nobody, who cannot follow pyenv's links under /root.
-from gary.cluster_socket import base, supervisor
-async def main():
-    servers = supervisor.ClusterSocketServers(pathlib.Path(sys.argv[1]))
-    print((await servers.serve({"key": base.Listing((), (), (), ())}))["key"], end="")
-    await servers.close()
-asyncio.run(main())
-"""
-    old_agent = partial(subprocess.check_output, [sys.executable, "-c", program, host.root], cwd=tmp_path / "old")
-    identity, old_server = old_agent(text=True), host.server_pid()
-    assert (host.serve(None), host.names(), host.server_pid()) == (identity, [], old_server)
-    assert (host.serve(listing(web("1"))), host.names()) == (identity, ["/shop-web-1"])
-    host.restart_agent()
-    assert (old_agent(text=True), host.names()) == (identity, [])
 
 
 @pytest.mark.long

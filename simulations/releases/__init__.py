@@ -1,1 +1,0 @@
-"""Run agents of released Gary versions in the same simulation as current ones, to test compatibility."""
