@@ -1,3 +1,3 @@
 """Gary: a container orchestrator without a control plane."""
 
-__version__ = "0.18.0"
+__version__ = "0.19.0"

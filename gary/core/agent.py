@@ -30,7 +30,6 @@ from typing import TYPE_CHECKING, Any
 from gary.core.access.trust.state import TrustState
 from gary.core.boot import Boot
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.documents.pending_deploy import pending_deploy_in
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.full_disk_start import FullDiskStart
@@ -121,8 +120,7 @@ class Agent:
         if self._full_disk.reason:
             self._full_disk.begin()
         for id, stored in self._stored.documents.items():
-            pending_deploy = pending_deploy_in(self._stored.records[Table.DEPLOYMENT].get(id, b""))
-            here.restore(id, stored, pending_deploy, self._full_disk.reason)
+            here.restore(id, stored, self._full_disk.reason)
         for description in self._stored.set_aside:
             here.events.tell("storage", f"cannot read {description}; kept it under another name")
         here.failures.keep_only(here.deployments)

@@ -17,7 +17,6 @@ from gary.core.storage.stored_records import (
     put_ids,
     put_peer,
     put_seed,
-    put_settled,
     read_expelled,
     read_host_boot,
     read_node,
@@ -105,8 +104,7 @@ def boot(stored: Stored, entropy: Callable[[int], bytes], boot_id: str = "") -> 
         *([put_host_boot(boot_id, host_epoch, epoch)] if boot_id else []),
         *put_cluster(cluster, secret),
         put_ids((own, *former)),
-        put_settled(formats.FLOOR),
-        Need(formats.FLOOR),
+        Need(formats.READS),
         *([put_expelled(own)] if was_expelled else []),
         *([] if is_founded else [DeleteRecord(Table.TRUST, name) for name in sorted(trust)]),
     ]
@@ -124,8 +122,7 @@ def _host_epoch(stored: Stored, boot_id: str, epoch: int) -> int:
     last_boot_id, host_epoch, last_epoch = recorded
     if last_boot_id == boot_id:
         return host_epoch if last_epoch < epoch else 0
-    # Older Gary versions do not write this record. If one ran in between, it may have started containers since the
-    # boot.
+    # An agent that did not know the boot ID may have started containers since the boot.
     return epoch if last_epoch == epoch - 1 else 0
 
 

@@ -32,8 +32,8 @@ from gary.core.deployments.documents.document_entries import MAPS
 from gary.core.deployments.documents.document_write_rules import permit, permit_in
 from gary.core.deployments.documents.members import MemberRole
 from gary.core.deployments.documents.membership_proofs import digest, proof_of_instance
-from gary.core.deployments.documents.pending_deploy import PendingDeploy
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.documents.stored_documents import salvaged
 from gary.core.deployments.volumes.data_gate import DataGate
 from gary.core.deployments.volumes.retained_records import homes_to_retain
 from gary.core.events import EventLog
@@ -591,10 +591,8 @@ class Node:
     def _actor(self) -> bytes:
         return bytes.fromhex(self.node) + self._entropy(8)
 
-    def restore(
-        self, id: DeploymentId, stored: StoredDocument, pending_deploy: PendingDeploy | None, disk_error: str
-    ) -> None:
-        """Load a deployment from disk at startup, with its pending deploy. Salvage its document if that is corrupt.
+    def restore(self, id: DeploymentId, stored: StoredDocument, disk_error: str) -> None:
+        """Load a deployment from disk at startup. Salvage its document if that is corrupt.
 
         If ``disk_error`` is set, the disk is not writable, and the deployment's replication is held back.
         """
@@ -602,7 +600,7 @@ class Node:
         try:
             replica = Replica.load(self._actor(), MAPS, stored.snapshot, stored.changes)
         except CorruptReplica as error:
-            is_damaged, replica = True, self._salvage(stored)
+            is_damaged, replica = True, salvaged(self._actor(), stored)
             self.events.tell(
                 "storage",
                 f"the stored state of deployment {id[:8]} is corrupt ({error}); requesting it from other nodes",
@@ -612,24 +610,13 @@ class Node:
             # A corrupt document must not stop the agent (rule 8). The deployment's containers keep running (rule 5).
             self.persist([DropDocument(id)])
             return
-        deployment = self.deployments[id] = Deployment(
-            id, document, self, self.clock.now, is_restored=True, pending_deploy=pending_deploy
-        )
+        deployment = self.deployments[id] = Deployment(id, document, self, self.clock.now, is_restored=True)
         self.advertising.reservations.invalidate(id)
         if disk_error:
             deployment.sync.hold_back(disk_error)
         if is_damaged:
             deployment.sync.save(self.clock.now)
         self.evaluate(id)
-
-    def _salvage(self, stored: StoredDocument) -> Replica:
-        """Return the part of a corrupt stored document that can still be read. It may be empty."""
-        try:
-            replica = Replica.load(self._actor(), MAPS, stored.snapshot)
-        except CorruptReplica:
-            return Replica(self._actor(), MAPS)
-        replica.apply(stored.changes, permit)
-        return replica
 
     def adopt(self, id: DeploymentId, document: Document) -> Deployment:
         """Add a deployment to this node from a document in memory. The caller must write the document to disk."""
@@ -661,11 +648,8 @@ class Node:
 
     def leave_deployment(self, deployment: DeploymentId) -> None:
         """Leave a deployment that continues on other nodes, and delete its document here."""
-        name, pending_deploy = self.deployments[deployment].name, self.deployments[deployment].pending_deploy
+        name = self.deployments[deployment].name
         self._drop(deployment)
-        if pending_deploy is not None:
-            message = "discarded a deploy that was waiting on this node for an upgrade; deploy it again"
-            self.events.tell("deploy", message, deployment=name)
         self.left_deployments[deployment] = None
         if len(self.left_deployments) > PARTED_MAX:
             del self.left_deployments[next(iter(self.left_deployments))]
@@ -707,9 +691,8 @@ class Node:
         self.addresses.look_soon(deployment)
         self.secrets.look_soon(deployment)
         self.evaluate(deployment)  # Update its shared networks, since its containers are gone.
-        waiting = [] if dropped.pending_deploy is None else [stored_records.drop_waiting(deployment)]
         data = self.retained_data.remember(deployment, homes)
-        self.persist([DropDocument(deployment), *waiting, *data, *writes])
+        self.persist([DropDocument(deployment), *data, *writes])
         self._forget_directories(deployment)
         self.advertising.publish()
         self.orphans.look_soon()

@@ -73,6 +73,7 @@ from gary.daemon.loop_stalls import LoopStalls
 from gary.daemon.networks.cluster_sockets import HostSockets
 from gary.daemon.networks.network_requirements import wait_until_installed
 from gary.daemon.networks.private_networks import HostNetworks
+from gary.daemon.old_data import expire_kept_state, open_storage
 from gary.daemon.own_memory import OwnMemory
 from gary.daemon.uploads.mounts import Files
 from gary.model.errors import CommandError, ErrorCode, GaryError, StorageFailed, error_in
@@ -93,7 +94,7 @@ from gary.runtime.base import (
 from gary.runtime.errors import LogUnreadable, RuntimeFailure
 from gary.runtime.linux import processes
 from gary.storage.base import DropDocument, Storage, Stored, Table
-from gary.storage.sqlite import SqliteStorage, make_private
+from gary.storage.sqlite import make_private
 from gary.text.host_and_port import split_address
 from gossip import (
     PROFILES,
@@ -260,6 +261,7 @@ class Daemon:
             for loop in engine.loops():
                 self._spawn(loop)
         self._spawn(self._do_periodic_work())
+        self._spawn(expire_kept_state(self._config.state_dir))
         self._spawn(self._io.resources.memory.run(self._report_memory, self._report_overload))
         self._spawn(watch_subnets(subnets, self._report_subnets))
         self._spawn(self._restart_at_new_address(self._agent, record))
@@ -763,7 +765,7 @@ def _lock(state_dir: Path) -> Any:
 async def _serve(config: AgentConfig) -> bool:
     """Run one ``Daemon``, and return whether another one should follow it."""
     loop = asyncio.get_running_loop()
-    storage = SqliteStorage(config.state_dir)
+    storage = open_storage(config.state_dir)
     daemon = Daemon(config, storage, load_transport(config.transport))
     received: set[signal.Signals] = set()
 

@@ -25,7 +25,6 @@ from gary.spec.model import (
     SpecError,
 )
 from gary.spec.networks import network_faults
-from gary.spec.older_specs import as_stored, marked, unmarked
 from gary.spec.plain_form import canonical_bytes, pack, plain_spec, plain_value, unpacked
 from gary.spec.replication_defaults import defaults_of
 from gary.spec.replication_faults import replication_faults
@@ -74,7 +73,7 @@ def decode(data: bytes) -> Spec:
         )
     except (ValueError, TypeError, RecursionError, msgpack.exceptions.UnpackException) as error:
         raise SpecError("", "cannot decode the spec: invalid msgpack data") from error
-    return as_stored(read_spec(plain, keep_unknown))
+    return read_spec(plain, keep_unknown)
 
 
 def to_json(spec: Spec) -> dict[str, Any]:
@@ -82,7 +81,7 @@ def to_json(spec: Spec) -> dict[str, Any]:
 
     ``from_json`` can read the result back, unless the spec has ``unread`` keys from a newer version.
     """
-    plain = plain_spec(read_spec(plain_spec(marked(spec))))
+    plain = plain_spec(read_spec(plain_spec(spec)))
     for service in spec.services:
         plain["services"][service.name].update(unpacked(service.unread))
     return {**plain, **unpacked(spec.unread)}
@@ -94,7 +93,7 @@ def from_json(value: object) -> Spec:
     This is stricter than ``decode``: the spec must have a runnable service, or be a shared network or an external
     secret.
     """
-    spec = unmarked(read_spec(value))
+    spec = read_spec(value)
     if spec.value is not None or spec.name.startswith(external.PREFIX):
         has_value = spec.value is not None and spec.value.data is not None
         if not has_value or not spec.name.startswith(external.PREFIX) or spec.services or spec.networks:

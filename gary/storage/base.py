@@ -109,6 +109,10 @@ class Stored:
     set_aside: tuple[str, ...] = ()
     needed: int = FIRST
 
+    @property
+    def has_earlier_format(self) -> bool:
+        return self.needed < READS and (bool(self.documents) or any(self.records.values()))
+
 
 class Storage(Protocol):
     """The interface of a node's persistent storage.

@@ -145,6 +145,21 @@ class SqliteStorage:
                 self._connection.execute("ROLLBACK")
             raise StorageFailed(_explain(self._path, error)) from error
 
+    def copy_to(self, path: Path) -> None:
+        """Replace ``path`` with a durable copy of the database. Raises ``StorageFailed``, and then leaves no part."""
+        unfinished = path.with_name(f"{path.name}.unfinished")
+        try:
+            os.close(os.open(unfinished, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600))
+            with contextlib.closing(sqlite3.connect(unfinished)) as copy:
+                copy.execute("PRAGMA journal_mode = OFF")
+                self._connection.backup(copy)
+            flush(unfinished)
+            unfinished.replace(path)
+            flush(path.parent)
+        except (OSError, sqlite3.Error) as error:
+            unfinished.unlink(missing_ok=True)
+            raise StorageFailed(_explain(path, error)) from error
+
     def close(self) -> None:
         self._connection.close()
 

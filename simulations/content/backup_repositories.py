@@ -31,6 +31,7 @@ from gary.core.io.backup_requests import (
     SaveManifest,
 )
 from gary.core.io.saved_file_requests import OfferBackupFiles, OfferedFiles, OfferSnapshotFiles
+from gary.daemon.old_data import current_manifest
 from gary.runtime.base import Container, ContainerState
 from gary.spec.host_data import EMPTY, TREE
 from gary.spec.repositories import PASSWORD, Backend
@@ -206,7 +207,7 @@ class BackupRepositories:
 
     def _read_manifest(self, host: Host, request: ReadManifest) -> Steps[bytes]:
         found = yield from self._use(host, request.access, OPEN_S)
-        return _get(found, request.snapshot).manifest
+        return current_manifest(_get(found, request.snapshot).manifest)
 
     def _restore_content(self, host: Host, request: RestoreContent) -> Steps[None]:
         _get((yield from self._use(host, request.access, TRANSFER_S)), request.snapshot)

@@ -422,7 +422,7 @@ def group(*nodes: NodeId) -> dict[NodeId, Member]:
     members = {node: Member(node, list(nodes)) for node in nodes}
     founder = members[nodes[0]]
     founder.write(lambda draft: draft.deploy(G1, spec(service(replicas=len(nodes)), resilience=1)))
-    founder.write(lambda draft: draft.raise_format(formats.FLOOR))
+    founder.write(lambda draft: draft.raise_format(formats.READS))
     for member in members.values():
         founder.write(lambda draft, node=member.node: draft.invite(node))  # type: ignore[misc]
     founder.flush()

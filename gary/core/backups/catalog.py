@@ -30,7 +30,7 @@ from gary.spec.limits import BACKUP_ID
 from gary.spec.readers import list_of
 from gary.spec.schedules import periods_of
 
-MANIFEST_FORMAT = 1
+MANIFEST_FORMAT = 2
 ID_SIZE_BYTES = 4
 GAP_S_MIN, GAP_S_MAX = 60 * 3600, 35 * 86_400
 """A backup that follows over twice the previous gap, within these limits, may come from a clock that has jumped."""
@@ -124,6 +124,14 @@ def encode_manifest(name: BackupName, manifest: Manifest) -> bytes:
     return json.dumps(plain, indent=1).encode()
 
 
+def has_earlier_format(data: bytes) -> bool:
+    """Whether ``data`` is a manifest that must be migrated before it is decoded."""
+    try:
+        return bool(json.loads(data)["format"] < MANIFEST_FORMAT)
+    except (ValueError, TypeError, KeyError, RecursionError):
+        return False
+
+
 def decode_manifest(data: bytes) -> Manifest:
     """Decode the result of ``encode_manifest``. Raises ``ValueError`` if it is malformed or too new."""
     try:
@@ -133,14 +141,22 @@ def decode_manifest(data: bytes) -> Manifest:
     match plain:
         case {"format": int(format)} if format > MANIFEST_FORMAT:
             raise ValueError("a newer version of Gary made it")
-        case {"spec": spec, "parts": parts, "content": str(content), "hosts": [*hosts], "left_out": [*left_out]}:
+        case {
+            "format": int(format),
+            "spec": spec,
+            "parts": parts,
+            "content": str(content),
+            "hosts": [*hosts],
+            "left_out": [*left_out],
+            "hostnames": dict(named),
+            "completed_jobs": [*completed],
+        } if format == MANIFEST_FORMAT:
             try:
                 read = specs.from_json(spec), list_of(part_from_json)(parts, "parts")
             except SpecError as error:
                 raise ValueError(f"its manifest is invalid: {error}") from error
-            named = plain["hostnames"].items() if isinstance(plain.get("hostnames"), dict) else ()
-            hostnames = tuple((slot, name) for slot, name in named if is_hostname(name))
-            jobs = tuple(map(str, plain["completed_jobs"])) if isinstance(plain.get("completed_jobs"), list) else ()
+            hostnames = tuple((slot, name) for slot, name in named.items() if is_hostname(name))
+            jobs = tuple(map(str, completed))
             return Manifest(*read, content, tuple(map(str, hosts)), tuple(map(str, left_out)), hostnames, jobs)
     raise ValueError("its manifest is incomplete")
 

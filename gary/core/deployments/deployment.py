@@ -29,10 +29,8 @@ from gary.core.deployments.containers.supervisor import SlotSupervisor
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.draft import Draft
-from gary.core.deployments.documents.format_floor import raise_format
 from gary.core.deployments.documents.members import MemberRole
 from gary.core.deployments.documents.membership_proofs import digest, proof_of_instance
-from gary.core.deployments.documents.pending_deploy import PendingDeploy
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.automatic_deploys import AutomaticDeploys
 from gary.core.deployments.generations.deploy_notices import DeployNotices
@@ -63,7 +61,6 @@ from gary.core.io.effects import Alarm, SetAlarm
 from gary.core.messaging.messages import Acceptance, Dismissed, Gone, Invitation, Snapshot, Sync, Without
 from gary.core.nodes.cluster import NodeChange
 from gary.core.storage.write_queue import After
-from gary.model.formats import FLOOR
 from gary.model.identity import DeploymentId, NodeId, Slot
 from gary.runtime.base import Container
 
@@ -88,7 +85,6 @@ class Deployment:
         now: float,
         *,
         is_restored: bool,
-        pending_deploy: PendingDeploy | None = None,
     ) -> None:
         self.id = id
         self.sync = DocumentSync(
@@ -115,7 +111,7 @@ class Deployment:
         self._notices = DeployNotices(here, document.state)
         self._losses = MemberLosses(here)
         self._problems = ProblemLog(here)
-        self._deploys = AutomaticDeploys(id, here, self.sync, self.view, pending_deploy)
+        self._deploys = AutomaticDeploys(id, here, self.sync, self.view)
         self._retained_data = RetainedDataReport(id, here, self.sync, self.view)
         self._network_state = NetworkState()
         self._stop_order = StopOrder(id, here, self.sync, slots)
@@ -140,10 +136,6 @@ class Deployment:
     @property
     def name(self) -> str:
         return self.state.name
-
-    @property
-    def pending_deploy(self) -> PendingDeploy | None:
-        return self._deploys.pending
 
     @property
     def unwritten(self) -> int:
@@ -361,11 +353,6 @@ class Deployment:
         if not self._evaluations.defer():
             self.evaluate(now, in_full=False)
 
-    def _raise_format(self, now: float) -> None:
-        if self.state.format < FLOOR:
-            raise_format(self.state, draft := self.document.draft())
-            self.sync.write(draft, now)
-
     def _record_anonymous_volumes(self, now: float) -> None:
         """This is a change of its own, because the promises that follow depend on it."""
         if self.data_gate.has_anonymous_volumes and self.sync.is_synced and not self._node.is_expelled:
@@ -405,11 +392,9 @@ class Deployment:
             if self.departure.finish(now):
                 self._drop_document()
         elif state.spec is not None:
-            self._raise_format(now)
             self._retained_data.hand_over(now)
             self._record_anonymous_volumes(now)
             self._revoke_banned_keys(now)
-            self._deploys.apply_pending(now)
             self._deploys.merge(now)
             self._deploys.roll_back(now)
             self._deploys.propagate_secrets(now, wake_up)

@@ -220,7 +220,7 @@ class Advertising:
             version=self._settings.version,
             vouches=not self._standing.lacks_secret,
             reads=formats.READS,
-            settled=formats.FLOOR,
+            settled=formats.READS,
             keeps=self._retained_data.deployments[:KEEPS_MAX],
             tunnel_port=self._settings.tunnel_port,
             host_epoch=self.host_epoch,

@@ -6,7 +6,6 @@ The records, by table and name:
                  epoch              the number of times that the agent has started
                  cluster, secret    the cluster's id, and the secret that turns deployment names into ids
                  ids                all node ids of this host, separated by spaces, the current one first
-                 settled            the data format to which the cluster has finished upgrading; read after a downgrade
                  peer_names         [[node, name], ...]: the last known names of the peers
                  host_boot          [boot id, host epoch, epoch]: the kernel boot in which the agent last started
                  shutdown           the epoch of the last agent that has seen its host shut down
@@ -23,8 +22,7 @@ The records, by table and name:
                  statement/<id>     an encoded statement of the trust ledger (``trust.statements``)
                  invitation/<id>    [uses_max, expires_s, vouches, [node, ...], is_revoked]
                  expired            [Unix time, ...]: the expiries that are final (``trust.expiries``)
-    deployment   <deployment>       [generation, spec]: a deploy that is pending on this node (``pending_deploy``)
-                 homes/<deployment> [[node, slot, turn, since, [source, ...], host, hostname, is_adopted, image_key,
+    deployment   homes/<deployment> [[node, slot, turn, since, [source, ...], host, hostname, is_adopted, image_key,
                                     pin], ...]: leftover volumes of a deployment that this node no longer holds
                                     (``retained_data``)
                  directories/<deployment>
@@ -42,10 +40,7 @@ The records, by table and name:
 
 The epoch, the format and the values in brackets are msgpack.
 
-Compatibility: readers accept every form that any Gary version has written, and ignore extra fields and unknown names.
-Data that must not be ignored is written only once the storage requires a version that reads it (``storage.Need``).
-While a downgrade to 0.1 is possible, no list may get an extra field, because 0.1 accepts only the exact forms above:
-with an extra field in ``tls`` it would not start. New data then goes into a new record with a new name.
+Readers ignore extra fields and unknown names. Data that must not be ignored needs a new format.
 """
 
 from __future__ import annotations
@@ -280,18 +275,6 @@ def read_sets(prefix: str, records: Records) -> Iterator[tuple[DeploymentId, lis
 
 def put_sets(name: str, sets: Sequence[Iterable[str]]) -> Write:
     return _put(Table.DEPLOYMENT, name, list(map(sorted, sets))) if sets else DeleteRecord(Table.DEPLOYMENT, name)
-
-
-def read_waiting(raw: bytes) -> tuple[str, bytes] | None:
-    """Decode the generation and spec of a pending deploy, or return None if there is none."""
-    match unpack_or_none(raw):
-        case [str(generation), bytes(spec), *_]:
-            return generation, spec
-    return None
-
-
-def drop_waiting(deployment: DeploymentId) -> Write:
-    return DeleteRecord(Table.DEPLOYMENT, deployment)
 
 
 HomeFields = tuple[NodeId, Slot, int, int, tuple[str, ...], str, str, bool, str, str]

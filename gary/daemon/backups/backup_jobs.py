@@ -44,6 +44,7 @@ from gary.core.io.backup_requests import (
 )
 from gary.core.io.io_requests import IoFailure
 from gary.daemon.io_failures import fails_with
+from gary.daemon.old_data import current_manifest
 from gary.daemon.replication.live_host import LiveHost
 from gary.daemon.volumes.data_host import DataHost
 from gary.daemon.volumes.data_locations import DataLocator, slots_of
@@ -190,7 +191,7 @@ class BackupJobs:
 
     @_in_job
     async def read_manifest(self, job: HostJob, restic: Restic, request: ReadManifest) -> bytes:
-        return await restic.read(request.snapshot, _MANIFEST)
+        return current_manifest(await restic.read(request.snapshot, _MANIFEST))
 
     @_in_job
     async def restore_content(self, job: HostJob, restic: Restic, request: RestoreContent) -> None:

@@ -7,10 +7,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.compose import ComposeErrors, load
-from gary.spec import Partition, decode, encode, fingerprint, from_json, to_json
+from gary.migration.specs import migrated_spec
+from gary.spec import Partition, decode, encode, fingerprint, to_json
 from gary.spec.changes import scaled
 from gary.spec.fillers import fillers
-from gary.spec.older_specs import LABEL
 from gary.spec.replication_faults import replicated_groups
 from gary.spec.stops import stopped
 from gary.spec.tie_faults import tie_faults
@@ -93,10 +93,7 @@ APART = [
 
 
 def as_stored_by_0_17(spec):
-    plain = to_json(spec)
-    for service in plain["services"].values():
-        service.get("service_labels", {}).pop(LABEL[0], None)
-    return from_json(plain)
+    return migrated_spec(to_json(spec))
 
 
 @pytest.mark.parametrize(("a", "b", "reason"), TIED)
@@ -186,4 +183,4 @@ def test_tied_data_is_replicated_together_but_a_cache_stays_one():
     settings = [(each.name, each.replicate is not None, each.partition) for each in spec.services]
     assert settings == [("db", True, "failover"), ("files", True, "failover"), ("web", False, "heal")]
     # An agent of 0.17 would store it like this, with two groups.
-    assert len(replicated_groups(decode(encode(spec)))) == 2
+    assert len(replicated_groups(migrated_spec(to_json(spec)))) == 2

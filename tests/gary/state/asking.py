@@ -22,7 +22,6 @@ from gary.core.storage.tombstones import Tombstones
 from gary.model.formats import READS
 from gary.spec import Spec, to_json
 from gary.storage.base import Table
-from gary.storage.sqlite import SqliteStorage
 from gossip import PROFILES
 
 if TYPE_CHECKING or READS > 3:
@@ -31,6 +30,11 @@ if TYPE_CHECKING or READS > 3:
 else:  # The modules had other names in the commit that writes format 3.
     from gary.content.store import Store
     from gary.runtime.records import Records
+
+if TYPE_CHECKING or READS > 8:
+    from gary.daemon.old_data import open_storage
+else:
+    from gary.storage.sqlite import SqliteStorage as open_storage  # noqa: N813
 
 OPERATIONS = ("trust", "invitations", "ps")
 FACTS = ("homes", "moves", "endings", "trials", "rollbacks", "ranges", "subnets", "virtuals", "addresses", "guests")
@@ -42,7 +46,7 @@ ASKED_AT_S = 10.0
 
 def answers(directory: Path, wall_s: float) -> dict[str, Any]:
     """Start an agent without peers on ``directory`` at ``wall_s`` (Unix time), and return all of its state."""
-    with closing(SqliteStorage(directory)) as storage:
+    with closing(open_storage(directory)) as storage:
         stored = storage.load()
     rng = random.Random(0)
     identity, _ = boot(stored, rng.randbytes)

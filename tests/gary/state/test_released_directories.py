@@ -66,8 +66,9 @@ def load(packed: Path, directory: Path) -> Any:
 def test_a_recorded_state_directory_loads_completely(tmp_path: Path, packed: Path) -> None:
     recorded = recorded_answers(packed)
     recorded.pop("settled", None)
+    recorded["needed"] = formats.READS
     for document in recorded["documents"].values():
-        document.pop("format", None)  # Loading raises it.
+        document.update(format=formats.READS, epoch=document["epoch"] + 1)
     assert list(differences(recorded, load(packed, tmp_path))) == CORRECTED.get(packed, [])
 
 
@@ -75,7 +76,7 @@ def test_every_release_has_directories() -> None:
     assert {path.parent.name for path in PACKED} == {*COMMITS, *UNRELEASED}
 
 
-@pytest.mark.parametrize("format", range(formats.FIRST, formats.READS + 1))
+@pytest.mark.parametrize("format", range(formats.FIRST, formats.READS))
 def test_every_format_has_a_directory_with_a_document_in_that_format(format: int) -> None:
     states = (recorded_answers(packed) for packed in PACKED if packed.parent.name == FOLDERS.get(format))
     found = (  # Gary 0.1 had no format numbers.

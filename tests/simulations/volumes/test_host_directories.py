@@ -5,10 +5,10 @@ import json
 import pytest
 
 from gary.compose import ComposeErrors, load
+from gary.migration.system_paths_and_ties import LABEL
 from gary.model.errors import CommandError
 from gary.spec import Partition, decode, encode, from_json, sources, to_json
 from gary.spec.changes import scaled
-from gary.spec.older_specs import LABEL
 from simulations.content.placeholders import filled
 from tests.simulations.replication.test_data_coverage import Shop
 

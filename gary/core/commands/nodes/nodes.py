@@ -29,7 +29,7 @@ async def version(here: CommandedNode, command: Command) -> VersionReply:
         "cluster": here.swim.cluster.hex(),
     }
     if not command.asker:
-        reply["settled"] = formats.FLOOR
+        reply["settled"] = formats.READS
         if (engine := here.engines.main_engine()) and engine.socket:
             reply["engine_socket"] = engine.socket
     return reply

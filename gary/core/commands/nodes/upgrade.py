@@ -47,9 +47,9 @@ def _progress(here: CommandedNode) -> UpgradeReply:
         node["is_upgraded"] = node["format"] == latest and version_numbers(node["version"]) in ((), newest)
     nodes.sort(key=lambda node: (node["name"], node["node"]))
     return {
-        "settled": formats.FLOOR,
+        "settled": formats.READS,
         "format": latest,
-        "has_ended": latest <= formats.FLOOR,
+        "has_ended": latest <= formats.READS,
         "nodes": nodes,
     }
 

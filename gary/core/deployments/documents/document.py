@@ -17,8 +17,8 @@ network. The facts are decoded into a ``state.State``.
   operators/<instance>/<key>             an operator that may manage the instance through non-member nodes; by
                                          any member, which records its own id
   breaks/<node>, carried/<node>/...      see ``document_entries``; only by <node>
-  formats/<node>                         the format to which <node> has raised the document; only by <node>
-  early/<node>                           see ``format_floor``; only by <node>
+  formats/<node>                         the document's format; only by <node>, which has created it
+  early/<node>                           slots whose data has no home record; only by a migration
   homes/<node>/<slot>                    the slot's data is on <node>; only by <node>
   takeovers/<node>, adoptions/<node>/... see ``take_over_records`` and ``anonymous_volumes``; only by <node>
   findings/<node>                        see ``data_findings``; only by <node>
@@ -55,7 +55,7 @@ The Automerge actor is the node ID plus 8 random bytes, which are new for each p
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Container, Iterator, Mapping
 
 from crdt import Replica
 from gary.core.deployments.backups import backup_records
@@ -162,7 +162,7 @@ from gary.core.deployments.volumes.move_records import (
 from gary.core.deployments.volumes.take_over_records import decode_take_over
 from gary.core.replication.failover.records import decode_entry
 from gary.model import formats
-from gary.model.identity import NodeId, slot_order
+from gary.model.identity import NodeId, Slot, slot_order
 
 WRITES_PER_CHANGE = 512
 CHANGE_SIZE_BYTES = 256 * 1024
@@ -184,15 +184,15 @@ class Document:
         breaks = self.facts.get((BREAKS, self.node))
         return Draft(self.node, 0 if breaks is None else decode_number(breaks.value) or 0, self.state)
 
-    def commit(self, draft: Draft) -> bytes:
+    def commit(self, draft: Draft, slots_here: Callable[[], Container[Slot]] = tuple) -> bytes:
         """Apply ``draft`` to the document. Return the new change, or empty bytes if the draft changed nothing.
 
         Other members may have compacted the document and copied this node's facts. With its first change in the new
-        epoch, this node writes those facts itself.
+        epoch, this node writes those facts itself. ``slots_here()``: the slots whose withdrawn promises still matter.
         """
         has_entered = not self.epoch or self.replica.get(BREAKS, self.node) is not None
         if draft and not has_entered and (BREAKS, self.node) not in draft.writes:
-            draft.rewrite_own_facts(self.facts)
+            draft.rewrite_own_facts(self.facts, slots_here())
         return self._put(draft.writes)
 
     def commit_all(self, draft: Draft) -> list[bytes]:

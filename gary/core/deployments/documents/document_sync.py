@@ -198,7 +198,7 @@ class DocumentSync:
         Return the hash of the change, or empty bytes if nothing changed. A change depends on all earlier heads, so its
         hash is the only head afterwards.
         """
-        change = self.document.commit(draft)
+        change = self.document.commit(draft, self._slots_here)
         if change:
             self.is_writing_own = True
             outgoing = self._exchange.publish(change, self.live_peers())

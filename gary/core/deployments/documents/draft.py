@@ -22,7 +22,6 @@ from gary.core.deployments.documents.document_entries import (
     CARRIED,
     CRASHES,
     DRILLS,
-    EARLY,
     ENDINGS,
     EPOCH,
     FINDINGS,
@@ -108,7 +107,7 @@ from gary.core.deployments.volumes.take_over_records import TakeOver, encode_tak
 from gary.core.deployments.volumes.volume_locations import HomeRecord, Location, MoveOrder
 from gary.core.replication.failover.records import GroupEntry, encode_entry
 from gary.model import roles
-from gary.model.identity import Claim, Generation, NodeId, Slot
+from gary.model.identity import Generation, NodeId, Slot
 from gary.spec import Spec
 
 
@@ -142,12 +141,8 @@ class Draft:
         self._writes[META, EPOCH] = pack(epoch)
 
     def raise_format(self, format: int) -> None:
-        """Record that the document may use ``format`` from now on."""
+        """Record the format of a new document."""
         self._writes[FORMATS, self._node] = pack(format)
-
-    def record_early_data(self, claims: Sequence[Claim], slots: Sequence[Slot]) -> None:
-        listed = [[claim.lamport, claim.node] for claim in claims]
-        self._writes[EARLY, self._node] = pack([listed, [[self._instance, slot] for slot in slots]])
 
     def invalidate_promises(self) -> None:
         """Invalidate all earlier promises of this node. Promises written in this change or later are valid."""

@@ -1,4 +1,4 @@
-"""Write the generations that no command writes: a pending deploy, a merge, a rollback, and new values of secrets."""
+"""Write the generations that no command writes: a merge, a rollback, and new values of secrets."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 
 from gary.core.deployments.documents.document_sync import DocumentSync
-from gary.core.deployments.documents.pending_deploy import PendingDeploy
 from gary.core.deployments.generations.adjustments import MERGE, due_merge
 from gary.core.deployments.generations.external_secret_values import origins, with_newer_values
 from gary.core.deployments.generations.generation_clocks import clock_for
@@ -20,7 +19,6 @@ from gary.core.deployments.scheduling.assignment import live_members
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.updates.automatic_rollback import rollback_plan
 from gary.core.deployments.volumes.missing_mount_directories import without_used_directories
-from gary.core.storage import stored_records
 from gary.model.identity import DeploymentId, Generation, rendezvous
 from gary.spec import Spec, SpecError
 from gary.spec.external import external_files
@@ -30,17 +28,13 @@ RANKS_MAX = 10
 
 
 class AutomaticDeploys:
-    """``pending``: a stored deploy that the first evaluation applies."""
-
     def __init__(
         self,
         id: DeploymentId,
         here: MemberNode,
         sync: DocumentSync,
         view: Callable[[], ClusterView],
-        pending: PendingDeploy | None,
     ) -> None:
-        self.pending = pending
         self._id = id
         self._node = here
         self._sync = sync
@@ -50,22 +44,6 @@ class AutomaticDeploys:
         self._objections: Mapping[str, str] = {}
         self._merged: object = None
         """What the last search for a merge depended on."""
-
-    def apply_pending(self, now: float) -> None:
-        state, pending = self._sync.state, self.pending
-        if pending is None or state.effective is None:
-            return
-        if pending.generation not in state.specs and state.effective.order < pending.generation.order:
-            draft = self._sync.document.draft()
-            add_generation(draft, state, self._view(), pending.generation, pending.spec, self._cause("deploy"))
-            self._sync.write(draft, now)
-            message = "the pending deploy was applied: all nodes of the deployment now support it"
-        else:
-            message = "the deploy that was waiting for node upgrades was dropped: a newer deploy replaced it"
-        self._node.events.tell("deploy", message, deployment=self._sync.state.name)
-        # Writes reach the disk in order, so the spec is in the document before the pending record is deleted.
-        self._sync.write_local((stored_records.drop_waiting(self._id),))
-        self.pending = None
 
     def merge(self, now: float) -> None:
         """Apply the commands that the current generation has missed, before any container follows that generation."""

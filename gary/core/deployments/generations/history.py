@@ -7,7 +7,6 @@ from typing import Final
 
 from gary.core.deployments.containers.crash_loops import failed_services, unsteady_versions
 from gary.core.deployments.documents.draft import Draft
-from gary.core.deployments.documents.format_floor import raise_format
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.adjustments import adjustments_by
@@ -25,6 +24,7 @@ from gary.core.deployments.scheduling.assignment import live_promises, wanted_sl
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.core.deployments.updates.update_records import UpdateStage
+from gary.model import formats
 from gary.model.identity import Generation, Slot, service_of
 from gary.spec import Spec
 from gary.spec.changes import Action, changes
@@ -51,7 +51,8 @@ def add_generation(
 
     ``named``: the services that the command is for. ``done_jobs``: those that count as completed without a run.
     """
-    raise_format(state, draft)
+    if not state.specs:
+        draft.raise_format(formats.READS)
     draft.deploy(generation, spec)
     _fix_numbers(draft, state, generation.instance)
     if spec.services:

@@ -26,7 +26,6 @@ from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.core.deployments.volumes.tied_slots import leading_node
 from gary.core.deployments.volumes.volume_locations import HomeRecord, slots_together
-from gary.model import formats
 from gary.model.identity import NodeId, Slot, index_of, service_of
 from gary.spec import Mode, Partition, Service, sources
 from gary.spec.caches import is_cache
@@ -78,12 +77,11 @@ def demoted_home(state: State, node: NodeId, slot: Slot) -> HomeRecord | None:
 def _has_written(state: State, promise: Promise) -> bool:
     """Whether the promise's node may have data for the slot although it has no home record.
 
-    Format 1 has no home records, so any promise from that time counts (see ``format_floor``).
+    Any promise counts that was made before the document had home records.
     """
     if (promise.node, promise.slot) in state.releases:
         return False
-    is_early = state.format == formats.FIRST or promise.claim in state.early_claims
-    return is_early or promise.once_healthy or promise.state is PromiseState.HEALTHY
+    return promise.claim in state.early_claims or promise.once_healthy or promise.state is PromiseState.HEALTHY
 
 
 def may_adopt(state: State, slot: Slot) -> bool:

@@ -113,7 +113,7 @@ def test_a_manifest_survives_encoding_and_a_newer_or_damaged_one_is_refused() ->
     assert catalog.decode_manifest(data) == manifest
     for damaged, reason in (
         (data[:-5], "not valid JSON"),
-        (data.replace(b'"format": 1', b'"format": 2'), "newer version"),
+        (data.replace(b'"format": 2', b'"format": 3'), "newer version"),
         (data.replace(b"/srv/files", b"/srv/../etc"), "invalid name"),
         (b"[]", "incomplete"),
     ):

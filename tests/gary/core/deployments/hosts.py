@@ -92,7 +92,7 @@ def application(nodes: Sequence[NodeId], *services: Service, networks: tuple[Net
     first, generation = hosts[0].copy, Generation(INSTANCE, 1 << 16, nodes[0])
     wanted = replace(spec(*(services or (service(replicas=9),))), networks=networks)
     write(first, lambda draft: draft.deploy(generation, wanted))
-    write(first, lambda draft: draft.raise_format(formats.FLOOR))
+    write(first, lambda draft: draft.raise_format(formats.READS))
     for host in hosts:
         hear(host.copy.document, first.document)
         write(host.copy, lambda draft: draft.stay(nodes[0]))

@@ -156,7 +156,7 @@ def test_a_member_that_cannot_read_the_format_gets_a_rejection_instead_of_the_do
         members[to].hear(C, message)
     members[A].deployment.sync.received_behind(C, Behind(ID, 0), members[A].now)
     sent = [message for member in (members[A], members[B]) for to, message in member.sent if to == C]
-    assert TooOld(ID, formats.FLOOR) in sent
+    assert TooOld(ID, formats.READS) in sent
     assert not any(isinstance(message, Sync | Snapshot | Invitation) for message in sent)
 
 

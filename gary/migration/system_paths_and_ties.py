@@ -6,7 +6,7 @@ Otherwise it is listed in ``same_everywhere``.
 
 They also had no optional ties. So a service that those would bring to other services gets ``colocate: false``.
 
-A label tells the two meanings apart. It exists only in the encoded form, and older versions ignore it.
+0.18 gave a label to each service whose meaning had changed.
 """
 
 from __future__ import annotations
@@ -22,12 +22,6 @@ from gary.spec.replication_faults import replicated_groups
 from gary.spec.ties import groups_of, optional_ties, required_ties, without_optional_ties
 
 LABEL: Final = ("gary.release", "0.18")
-
-
-def marked(spec: Spec) -> Spec:
-    """Return the form of ``spec`` to encode."""
-    tied = _newly_tied(spec)
-    return replace(spec, services=tuple(_marked(s) if s.name in tied or _mounts(s) else s for s in spec.services))
 
 
 def as_stored(spec: Spec) -> Spec:
@@ -46,7 +40,7 @@ def as_stored(spec: Spec) -> Spec:
 
 
 def unmarked(spec: Spec) -> Spec:
-    """Return what the decoded ``spec`` means. This undoes ``marked``."""
+    """Return what the decoded ``spec`` means, without the label."""
     current = {service.name for service in spec.services if LABEL in service.service_labels}
     spec = _with_host_directories(spec)
     return _untied(spec, older) if (older := _newly_tied(spec) - current) else spec
@@ -113,10 +107,6 @@ def _could_move_containers(spec: Spec, service: Service, mount: Mount) -> bool:
 def _with_own(service: Service, mounts: list[Mount]) -> Service:
     """Return ``service`` so that it uses whatever each host has at ``mounts``."""
     return replace(service, same_everywhere=tuple(sorted({*service.same_everywhere, *(m.source for m in mounts)})))
-
-
-def _marked(service: Service) -> Service:
-    return replace(service, service_labels=tuple(sorted(dict((*service.service_labels, LABEL)).items())))
 
 
 def _unmarked(service: Service) -> Service:

@@ -1,0 +1,30 @@
+"""Migrate the value of one fact in a deployment's document. No IO."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+from gary.core.deployments.documents.document_entries import SPECS, Place
+from gary.core.deployments.documents.fact_values import pack, unpack
+from gary.migration.specs import migrated_spec
+from gary.spec import encode
+
+STEPS: Final[Mapping[str, tuple[Callable[[str, Any], Any], ...]]] = {}
+"""For each kind of fact, the functions that take its key and its unpacked value, and return the next value."""
+
+
+def migrated_value(place: Place, raw: bytes) -> bytes:
+    """Return the value of the fact at ``place`` in format 9. Raises one of ``UNREADABLE`` if it is malformed.
+
+    An empty value is a placeholder in every format.
+    """
+    kind, key = place
+    if raw and kind == SPECS:
+        return encode(migrated_spec(unpack(raw)))
+    if not raw or kind not in STEPS:
+        return raw
+    value = unpack(raw)
+    for step in STEPS[kind]:
+        value = step(key, value)
+    return pack(value)
