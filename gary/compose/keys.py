@@ -573,8 +573,12 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "ingress`. These nodes become members of the deployment. Default: all members listen."
         ),
         "include_data": Supported(
-            "Bind mounts that hold the service's own data although they look like the host's, each by its host path "
-            "or its path in the container."
+            "Bind mounts that hold the service's own data although they look like the host's or like your code, each "
+            "by its host path or its path in the container."
+        ),
+        "code": Supported(
+            "Writable relative bind mounts whose [edits arrive](../operating/data.md#relative-bind-mounts) even if the "
+            "service has written other files there, each by its source or its path in the container."
         ),
         "exclude_data": Supported(
             "Volumes and bind mounts that the service can do without on another host, each by its source or its path "

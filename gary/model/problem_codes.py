@@ -34,6 +34,8 @@ class ProblemCode(StrEnum):
     """A floating address has no active node yet, but a host is about to take it."""
     ADDRESS_MISSING = "address_missing"
     """A replica publishes a port on an [address that its host has lost](placement.md#services-that-need-one-host)."""
+    PATH_EMPTY = "path_empty"
+    """A replica reads a directory that is [empty on its host](data.md#absolute-paths), while another host has files."""
     LOOPBACK_PORT_MOVED = "loopback_port_moved"
     """A replica with only [loopback ports](placement.md#loopback-ports), or with
     [`host-gateway`](placement.md#programs-on-the-host), has left its host. Its return or `gary accept` ends this.

@@ -190,6 +190,7 @@ _TITLES: Final[Mapping[str, str]] = {
     "mounts": "volumes",
     "docker_socket": "cluster socket",
     "routing_labels": "prefixes of routing labels",
+    "code": "paths with code",
     "include_data": "included data",
     "exclude_data": "excluded data",
     "group": "replication group",

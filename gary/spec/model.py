@@ -366,6 +366,7 @@ class Service(Derivable):
     - ``routing_labels``: further prefixes of the labels that such sockets show for this service.
     - ``include_data``, ``exclude_data``: the targets of mounts that do, or do not, hold the service's data, whatever
       their source suggests. Targets stay the same when a deploy relocates a relative bind mount.
+    - ``code``: the targets of the writable relative bind mounts that get the user's edits even after a write.
     - ``is_confined``: a key with the role ``deploy`` chose the mounts or ports, so every host treats the service as if
       it declined all host access. ``approved_volumes`` are exempt, because an admin has deployed them.
     """
@@ -463,6 +464,7 @@ class Service(Derivable):
     routing_labels: tuple[str, ...] = ()
     include_data: tuple[str, ...] = ()
     exclude_data: tuple[str, ...] = ()
+    code: tuple[str, ...] = ()
     timeout_s: float = 0.0
     floating_addresses: tuple[str, ...] = ()
     address_claim: str = ""

@@ -338,6 +338,7 @@ SERVICE = Record(
         "timezone": TIME_ZONE,
         "docker_socket": matching(re.compile(r"/[^\0]{1,4095}"), "an absolute path"),
         "routing_labels": set_of(NON_EMPTY),
+        "code": set_of(WORD),
         "include_data": set_of(WORD),
         "exclude_data": set_of(WORD),
         "timeout_s": SECONDS,

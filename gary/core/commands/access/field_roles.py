@@ -26,7 +26,7 @@ FIELD_ROLES: Final[Mapping[type, Mapping[str, Role]]] = {
     model.Spec: _roles("name services resilience networks value new_directories", admin="unread backup restore"),
     model.Service: _roles(
         """name image pin edition pull_policy platform command entrypoint environment labels service_labels user
-        working_dir group_add init tty stdin_open read_only post_start pre_stop files mounts shm_size_bytes
+        working_dir group_add init tty stdin_open read_only post_start pre_stop files mounts code shm_size_bytes
         cap_add cap_drop security_opt sysctls ulimits resources settings log_driver log_options engine_runtime
         pid_mode ipc_mode uts_mode userns_mode cgroup_mode
         healthcheck healthcheck_defaults restart stop_grace_period_s stop_signal depends_on replaced_with
