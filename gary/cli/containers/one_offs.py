@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from gary.cli.connection.client import Client
 from gary.cli.containers.process_streams import Stdio, attach
 from gary.cli.exit_codes import BadInput
-from gary.cli.terminal import print_stderr, print_stdout, print_warnings, progress_message
+from gary.cli.terminal import print_stderr, print_stdout, progress_message
 from gary.model.errors import CommandError, ErrorCode, GaryError
 from gary.model.identity import service_of
 from gary.protocol import operations as ops
@@ -115,7 +115,6 @@ def _create(agent: Client, arguments: Mapping[str, Any]) -> tuple[_Status, RunIt
     status = _Status(agent.stream(ops.RUN, **arguments))
     with progress_message(f"creating a container of {arguments['service']}"):
         created = status.wait(lambda item: "ticket" in item)
-    print_warnings(created.get("warnings", ()))
     return status, created
 
 

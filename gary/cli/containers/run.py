@@ -97,8 +97,8 @@ def run(
         "working_dir": workdir or None,
         "tty": stdio.is_terminal,
         "stdin": stdio.has_input,
+        "new_data": new_data,
     }
-    arguments |= {"new_data": True} if new_data else {}  # Gary 0.17 rejects the field.
     choice = ComposeSelection(files or (), env_file or (), (), app.lower(), [service])
     if detach:
         run_detached(client(context), arguments, choice)

@@ -5,22 +5,18 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 
 from gary.cli.application_names import applications
 from gary.cli.connection.client import Client
-from gary.cli.deploy.plan_output import change_lines
 from gary.cli.exit_codes import BadInput
 from gary.cli.terminal import print_stderr, print_warnings
-from gary.cli.uploads.deploy_bundle import with_host_paths
 from gary.compose import Application, ComposeError, ComposeErrors, Source, read
 from gary.compose.errors import Problems
 from gary.compose.interpolation import Lookup
 from gary.compose.sources import DEFAULT_FILES, default_env_files, default_files, variables
-from gary.protocol import operations as ops
-from gary.spec import Spec, to_json
 from gary.spec.limits import SIZE_BYTES_MAX
 from gary.text.shell_commands import shell_command
 
@@ -93,9 +89,9 @@ def read_application(choice: ComposeSelection, agent: Client) -> Application:
         message = f"{', '.join(names)} {'have' if names[1:] else 'has'} {count} error{'s' if count > 1 else ''}"
         raise BadInput(f"{message}; nothing was deployed", tuple(map(str, invalid.as_told))) from invalid
     print_warnings(warnings)
-    if choice.name or found.own_name == found.spec.name:
-        return found
-    return replace(found, spec=_named_by_variable(found, agent))
+    if not choice.name and found.own_name != found.spec.name:
+        _check_name_from_variable(found, agent)
+    return found
 
 
 def _read_stdin() -> bytes:
@@ -123,22 +119,12 @@ def _files(choice: ComposeSelection) -> Sequence[Path]:
     return files
 
 
-def _named_by_variable(found: Application, agent: Client) -> Spec:
-    """Return the spec to deploy when ``COMPOSE_PROJECT_NAME`` changes the application's name.
-
-    Gary 0.1 ignored that variable. An application that it deployed must not be started again under the new name,
-    without its data. So if only the old name is deployed, this keeps the old name when the deploy changes nothing, and
-    raises ``BadInput`` otherwise.
-    """
+def _check_name_from_variable(found: Application, agent: Client) -> None:
+    """Raise ``BadInput`` if ``COMPOSE_PROJECT_NAME`` would start a deployed application again, without its data."""
     new, old, running = found.spec.name, found.own_name, applications(agent)
     if new in running or old not in running:
-        return found.spec
+        return
     message = f"COMPOSE_PROJECT_NAME names the application {new}, but it is already deployed as {old}"
     update, second = (shell_command("--name {}", name) for name in (old, new))
     hint = f"use {update} to update it, or {second} to start a second one with its own volumes"
-    as_before = to_json(replace(with_host_paths(found), name=old))
-    has_files = any(service.files for service in found.spec.services)
-    if has_files or change_lines(agent.call(ops.DEPLOY, spec=as_before, dry_run=True, replace=True)["changes"]):
-        raise BadInput(message, hint=hint)
-    print_stderr(f"warning: {message}: {hint}")
-    return replace(found.spec, name=old)
+    raise BadInput(message, hint=hint)

@@ -1,16 +1,13 @@
 """``gary restart``: restart the containers of an application or a service, one replica at a time."""
 
-from functools import partial
 from typing import Annotated
 
 import typer
 
-from gary.cli.connection.client import Client
 from gary.cli.deploy.deploy_steps import WAIT_TIMEOUT_S, Detach, Timeout, change_services, wait_and_report
 from gary.cli.exit_codes import BadInput
 from gary.cli.options import AsJson, client, split_source
 from gary.cli.subcommands import subcommand
-from gary.model.errors import CommandError, ErrorCode
 from gary.protocol import operations as ops
 from gary.text.shell_commands import shell_command
 
@@ -40,23 +37,8 @@ def restart(
             "cannot restart a single replica",
             hint=f"to restart all replicas of the service, one at a time, run: {command}",
         )
-    change = partial(change_services, agent, ops.RESTART, app, f"restarting {target}", as_json, service=service)
-    try:
-        answer = change(recreate=recreate)
-    except CommandError as error:
-        if error.code is not ErrorCode.BAD_REQUEST or not _always_recreates(agent):
-            raise
-        if not recreate:
-            hint = "upgrade Gary there; or add --recreate, which deletes the logs and the files outside the mounts"
-            message = f"cannot restart {target}: the agent is too old to keep containers"
-            raise CommandError(ErrorCode.REFUSED, message, hint) from error
-        answer = change()
+    answer = change_services(
+        agent, ops.RESTART, app, f"restarting {target}", as_json, service=service, recreate=recreate
+    )
     if not detach:
         wait_and_report(agent, answer, timeout_s, as_json, "")
-
-
-def _always_recreates(agent: Client) -> bool:
-    """Whether the agent is older than the field ``recreate``, and so rejects it."""
-    from gary.spec.restarts import keeps_containers
-
-    return not keeps_containers(agent.call(ops.VERSION)["version"])

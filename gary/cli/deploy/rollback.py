@@ -12,7 +12,6 @@ from gary.cli.deploy.deploy_steps import (
     explain_ctrl_c,
     print_changes,
     wait_and_report,
-    wait_for_upgrade,
     warn_before_change,
 )
 from gary.cli.options import App, AsJson, Yes, client
@@ -63,11 +62,9 @@ def rollback(
     warned = warn_before_change(plan)
     with progress_message(f"rolling back {app}"), explain_ctrl_c(INTERRUPTED_CHANGE, app):
         answer = agent.call(ops.ROLLBACK, app=app, generation=target, expected=plan["from_stamp"])
-    print_changes(answer, as_json, dry_run="waits_for" in answer, warned=warned)
+    print_changes(answer, as_json, dry_run=False, warned=warned)
     _warn_of_left_edits(answer, as_json)
-    if "waits_for" in answer:
-        wait_for_upgrade(answer, detach=detach)
-    elif not detach:
+    if not detach:
         advice = f"To choose another generation, see: {shell_command('gary history {}', app)}"
         wait_and_report(agent, answer, timeout_s, as_json, advice)
 

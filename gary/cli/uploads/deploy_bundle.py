@@ -17,7 +17,7 @@ from gary.cli.uploads.tar_archives import CannotUpload
 from gary.cli.uploads.upload_size_limit import LIMIT_VARIABLE, upload_limit_bytes
 from gary.compose import Application
 from gary.protocol import operations as ops
-from gary.spec import Mount, NewDirectory, Partition, Payload, Service, Spec, sources, to_json
+from gary.spec import Mount, NewDirectory, Payload, Service, Spec, to_json
 from gary.spec.caches import as_cache, leaves_anonymous_data
 from gary.spec.files import shown_path
 from gary.spec.host_data import UNKNOWN, host_sources
@@ -103,17 +103,6 @@ def _with_caches(spec: Spec, with_partition: frozenset[str]) -> Spec:
     """Mark the services whose anonymous volumes are only a cache."""
     names = {service.name for service in spec.services if leaves_anonymous_data(service)} & with_partition
     return replace(spec, services=tuple(as_cache(each) if each.name in names else each for each in spec.services))
-
-
-def with_host_paths(application: Application) -> Spec:
-    """Return the application's spec as Gary 0.1 read it, with every bind mount as a host path and nothing uploaded."""
-
-    def plain(service: Service) -> Service:
-        service = replace(service, mounts=tuple(mount.of_the_host() for mount in service.mounts))
-        is_as_before = service.name in application.with_partition or sources(service) or service.replicate is not None
-        return service if is_as_before else replace(service, partition=Partition.HEAL)
-
-    return revised(application.spec, plain)
 
 
 def _pack_mounts(spec: Spec, mounts: RelativeMounts, planned: Callable[[Spec], DeployReply]) -> Spec:

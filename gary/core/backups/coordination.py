@@ -239,7 +239,7 @@ class BackupRun:
                 except SpecError as error:
                     raise TaskFailed(f"{self._node.cluster.display_name(node)}: invalid response: {error}") from error
                 dumps = [part.name for part in saved if part.kind is PartKind.DUMP]
-                small = response.get("small_dumps", dumps if warnings else [])  # Gary 0.17 only warns of them.
+                small = response.get("small_dumps")
                 self._small_dumps += (slot for slot in dumps if isinstance(small, list) and slot in small)
                 return saved
         raise TaskFailed(f"{self._node.cluster.display_name(node)}: invalid response")

@@ -36,7 +36,7 @@ class CreationLock:
         self._job = ""
         self._until = 0.0
         self._holder: tuple[NodeId, int] | None = None
-        """The job's node and its boot epoch, which Gary 0.17 does not send."""
+        """The job's node and its boot epoch."""
 
     def answer(
         self, asker: NodeId, arguments: Json, boot_epoch_of: Callable[[NodeId], int | None], now: float

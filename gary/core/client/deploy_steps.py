@@ -14,8 +14,6 @@ from gary.core.client.shared_uses import (
     with_remarks,
     with_secrets,
 )
-from gary.model.errors import CommandError, ErrorCode
-from gary.model.formats import FIRST
 from gary.protocol import operations as ops
 
 if TYPE_CHECKING:
@@ -26,9 +24,6 @@ if TYPE_CHECKING:
 
 def deploy(router: Router, name: str, arguments: Mapping[str, Any], cargo: LocalArtifacts) -> DeployReply:
     """Have a node resolve the image tags, upload what the node lacks, then send the spec."""
-    if router.agent.version.get("settled") == FIRST:  # Gary 0.17 would then drop the pins and the uploaded files.
-        message = f"cannot deploy {name}: the cluster's upgrade from Gary 0.1 is not finished"
-        raise CommandError(ErrorCode.REFUSED, message, "nothing was changed; run 'gary upgrade --finish'")
     with listing_missing_grants(router, name, arguments):
         return router.after_removal(lambda: _try_deploy(router, name, arguments, cargo))
 

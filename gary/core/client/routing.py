@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from gary.core.client.local_agent import LocalAgent, reply_in
 from gary.core.client.missing_access import MissingAccess
 from gary.core.client.signing import Signer
-from gary.core.messaging.stream_batches import BATCHES, unpacked
+from gary.core.messaging.stream_batches import unpacked
 from gary.model.errors import CommandError, ErrorCode
 from gary.protocol import operations as ops
 from gary.protocol.operations import CLUSTER_KEYS, Operation, Trait
@@ -71,9 +71,7 @@ class Router:
                 found, app = _location_in(error), self.agent.pseudonym(name)
         rest = {key: value for key, value in arguments.items() if key != "app"}
         if operation is ops.LOGS:
-            lines: Iterator[Any] = unpacked(
-                self._signer.send_to_any(found, ops.LOGS, app, name, {**rest, BATCHES: True})
-            )
+            lines: Iterator[Any] = unpacked(self._signer.send_to_any(found, ops.LOGS, app, name, rest))
             yield from lines
         else:
             yield from self._signer.send_to_any(found, operation, app, name, rest)

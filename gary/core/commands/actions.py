@@ -15,7 +15,6 @@ from gary.core.backups.planning import obstacle
 from gary.core.commands.command import Command
 from gary.core.commands.containers.container_streams import find_replica
 from gary.core.commands.containers.logs import slots_with_logs
-from gary.core.commands.deploy.kept_containers import check_containers_are_kept
 from gary.core.commands.deploy.scale import checked_scale
 from gary.core.commands.dispatch import NEED_ALL_MEMBERS
 from gary.core.commands.drill_guard import check_applies
@@ -84,9 +83,7 @@ def _is_admitted(here: CommandedNode, command: Command, deployment: Deployment, 
     if state.drill and not _passes(check_applies, trial, state.drill):
         return False
     return operation not in NEED_ALL_MEMBERS or (
-        _passes(check_not_expelled, here)
-        and _passes(check_no_member_is_refused, here, deployment)
-        and _passes(check_containers_are_kept, here, trial, state, state.services)
+        _passes(check_not_expelled, here) and _passes(check_no_member_is_refused, here, deployment)
     )
 
 

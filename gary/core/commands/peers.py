@@ -16,7 +16,6 @@ from gary.core.messaging.stream_batches import Unpacker
 from gary.core.volumes.moves.node_interface import REQUEST_TIMEOUT_S
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId
-from gary.model.versions import release_of
 from gary.protocol.operations import Operation
 
 REPLY_WAIT_S = 1.0
@@ -98,12 +97,3 @@ async def read_items(
             each(item)
 
     unpack(await here.tasks.stream(node, operation, arguments, FIRST_ITEM_WAIT_S, unpack, room))
-
-
-def older_version(here: CommandedNode, node: NodeId, error: CommandError, since: tuple[int, int]) -> bool:
-    """Whether the Gary version of ``node`` explains ``error``.
-
-    ``since`` is the first version with the operation. Every release refuses an operation that it does not know.
-    """
-    profile = here.cluster.profile(node)
-    return error.code is ErrorCode.REFUSED and profile is not None and () < release_of(profile.version) < since

@@ -13,8 +13,6 @@ if TYPE_CHECKING:
     from gary.protocol.replies.common import Gap
     from gary.protocol.replies.containers import LogBatch, LogLine, MissingLogs
 
-BATCHES = "batches"
-"""The argument without which Gary 0.17 sends a frame for each item."""
 SIZE_BYTES = 32 * 1024
 ITEM_BYTES = 100
 """The estimated size of an item, not counting its strings."""

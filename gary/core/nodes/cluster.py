@@ -33,8 +33,6 @@ FORGOTTEN_MAX = 10_000
 """The maximum number of nodes whose downtime is still tracked after gossip has forgotten them."""
 _FORECAST: Final = Overload.MEMORY_FALLING
 
-_WITHOUT_SECRET_WITNESSES = "0.17."
-
 
 class NodeChange(Enum):
     """A change in a peer's status that may affect deployments.
@@ -518,13 +516,7 @@ class Cluster:
             cannot_hold=self._cannot_hold,
             zones=self.zones,
             refused_members=self.refused_members(state) if self.refused else {},
-            keeps_unused_secret=state.value is not None and not any(map(self._drops_unused_secrets, self.alive)),
         )
-
-    def _drops_unused_secrets(self, node: NodeId) -> bool:
-        """Such a node would leave as a witness, and be invited again, until it is upgraded."""
-        profile = self._profiles.get(node)
-        return profile is not None and profile.version.startswith(_WITHOUT_SECRET_WITNESSES)
 
     def address_objection(self, node: NodeId, service: Service, address: str) -> str:
         """Return why the node's policy or subnets rule out that it holds ``address``; empty if they may allow it."""

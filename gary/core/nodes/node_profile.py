@@ -22,8 +22,6 @@ from gary.model.host_faults import HostFault, Overload
 from gary.model.identity import DeploymentId, NodeId
 
 MEMORY_STEP_BYTES = 256 * 1024 * 1024
-CPU_STEP = 0.5
-"""Gary 0.2 and earlier round their free CPUs down to a multiple of this."""
 CPU_DIGITS = 6
 """Sums of CPUs are rounded to this many decimal places, which removes floating-point errors."""
 EXACT_CONTAINERS = 8

@@ -80,13 +80,12 @@ class ExpelReply(TypedDict):
 
 
 class RotateReply(TypedDict):
-    """Only an urgent rotation has the optional fields. The CLI of 0.17 needs ``outdated``."""
+    """Only an urgent rotation has ``operators``."""
 
     root: str
     until: int
     away: list[str]
     operators: NotRequired[list[str]]
-    outdated: NotRequired[list[str]]
 
 
 class ExportCaReply(TypedDict):

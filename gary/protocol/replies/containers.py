@@ -37,8 +37,6 @@ class RunItem(ContainerPlace):
     detached: bool
     ticket: NotRequired[TicketFields]
     exit_code: NotRequired[int | None]
-    warnings: NotRequired[list[str]]
-    """Only Gary 0.17 sends them."""
 
 
 class EndRunReply(TypedDict):

@@ -73,4 +73,3 @@ class ReportReply(TypedDict, total=False):
     replicas: list[ReportedReplica]
     failures: list[FailureSummary]
     content: dict[str, ReportedContent]
-    waiting: dict[str, list[str]]  # Only from Gary 0.17.

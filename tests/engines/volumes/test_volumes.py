@@ -214,15 +214,3 @@ def test_a_service_deployed_by_gary_0_1_keeps_its_volumes_when_this_version_upda
     assert set(host.engine.volumes()) == {*volumes, f"gary.adopted.{book.parent.name}"}
     assert directory(host, "/diary") == book
     assert written(book) == "1 2"
-
-
-@pytest.mark.upgrade
-@pytest.mark.soak
-def test_an_agent_that_cannot_keep_containers_restarts_only_with_recreate(hosts):
-    (host,) = hosts.start_agents(1, release=released("0.17.0"))
-    hosts.deploy(host, {"name": "shop", "services": {"web": service()}})
-    before, host.agent.release = host.running(), PRESENT  # Only the CLI is new.
-    refused = host.agent.run("restart", "shop")
-    assert ("too old to keep containers" in refused.talk, host.running()) == (True, before)
-    host.agent.gary("restart", "shop", "--recreate")
-    assert host.running()[0].id != before[0].id

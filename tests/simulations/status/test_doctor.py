@@ -12,7 +12,7 @@ import pytest
 from gary.core.commands.doctor.requests import DIALS_MAX
 from gary.core.io.effects import Effect
 from gary.core.io.io_requests import Dial, RequestIo
-from gary.spec import Port, Resources, Service, Spec
+from gary.spec import Port, Resources
 from gary.storage.base import Write
 from simulations.cluster import Cluster
 from simulations.host import Host
@@ -47,17 +47,6 @@ def test_a_host_that_cannot_replicate_says_so_before_anything_is_deployed() -> N
     cluster.hosts[0].lacks_btrfs = True
     (verdict, what), other = (verdicts(cluster, host)["features"] for host in cluster.hosts)
     assert (verdict, other[0], what.startswith("replication does not work on this host: ")) == ("warning", "ok", True)
-
-
-@pytest.mark.parametrize(("retries", "verdict"), [('while sleep "${RETRY_S:-900}"', "warning"), ("while :", None)])
-def test_only_a_proxy_that_gary_0_16_has_deployed_is_reported_with_its_update(
-    retries: str, verdict: str | None
-) -> None:
-    proxy = Service("traefik", "img", entrypoint=("sh", "-c", retries), docker_socket="/var/run/docker.sock")
-    cluster = settled(cluster_of(1, 1, has_private_networks=True), Spec("edge", (proxy,)))
-    findings: Any = cluster.answer(cluster.hosts[0], "doctor")["findings"]
-    found = [(each["verdict"], each["remedy"].rpartition(": ")[2]) for each in findings if each["check"] == "proxy"]
-    assert found == ([(verdict, "gary https")] if verdict else [])
 
 
 def test_an_agent_reports_that_it_has_stalled() -> None:

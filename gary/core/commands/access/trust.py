@@ -202,7 +202,7 @@ async def rotate(here: CommandedNode, command: Command) -> RotateReply:
     if not is_urgent:
         return done
     operators = sorted(key.hex() for key in ledger.operators)
-    return {**done, "operators": operators, "outdated": []}
+    return {**done, "operators": operators}
 
 
 def require_ca_key(here: CommandedNode, but_not: NodeId = "") -> None:

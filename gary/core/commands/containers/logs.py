@@ -19,7 +19,7 @@ from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.documents.state import State
 from gary.core.io.effects import ReadLogs, StopLogs
 from gary.core.messaging.rpc import WINDOW, RemoteResponder, TooManyRequests
-from gary.core.messaging.stream_batches import BATCHES, Packer
+from gary.core.messaging.stream_batches import Packer
 from gary.core.tasks import Future
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import DeploymentId, NodeId, Slot, is_one_off, is_one_off_name
@@ -176,7 +176,6 @@ class _LogSession:
 
     async def _read_member(self, node: NodeId, tail: int | None) -> None:
         arguments = {**self.selection.arguments(), "deployment": self._deployment, "follow": self._follow, "tail": tail}
-        arguments[BATCHES] = True
         self._asked += 1
         try:
             await read_items(self.here, node, ops.LOCAL_LOGS, arguments, partial(self._put_from, node), self._room)

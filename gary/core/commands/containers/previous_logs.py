@@ -77,7 +77,6 @@ async def of_all(here: CommandedNode, command: Command[LogsItem], deployment: De
         message = "cannot follow previous logs: they no longer change"
         raise CommandError(ErrorCode.BAD_REQUEST, message, "omit -f when using --previous")
     state, selection = deployment.state, resolved_selection(here, command, deployment, may_be_gone=True)
-    operation = ops.LOCAL_FILTERED_PREVIOUS_LOGS if selection.window.is_limited else ops.LOCAL_PREVIOUS_LOGS
 
     def pass_on(item: LogsItem) -> None:
         if isinstance(lost := item.get("lost"), int):
@@ -90,7 +89,7 @@ async def of_all(here: CommandedNode, command: Command[LogsItem], deployment: De
         if node in here.cluster.alive:
             with suppress(CommandError):
                 return await read_items(
-                    here, node, operation, {**selection.arguments(), "deployment": deployment.id}, pass_on
+                    here, node, ops.LOCAL_PREVIOUS_LOGS, {**selection.arguments(), "deployment": deployment.id}, pass_on
                 )
         return command.send({"node_name": here.cluster.display_name(node), "unavailable": reason})
 

@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING, Final
 from gary.core.commands.command import Command
 from gary.core.commands.deploy.take_over_plan import TakeOverPlan, refuse
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.commands.peers import older_version
 from gary.core.host.host_policy import Access
 from gary.core.io.project_requests import FindLayerFiles
 from gary.model.errors import CommandError, ErrorCode
@@ -34,7 +33,6 @@ if TYPE_CHECKING:
 
 ANSWER_WAIT_S: Final = 25.0
 """The engine compares each container with its whole image. A client waits 30 s for a signed command."""
-SINCE: Final = (0, 18)
 _REDIS_IMAGE: Final = re.compile(r".*/(?:redis|valkey)(?:-stack(?:-server)?)?")
 _REDIS_SERVER: Final = re.compile(r"(?:.*/)?(?:redis|valkey)-server")
 
@@ -68,8 +66,6 @@ async def _ask_host(here: CommandedNode, spec: Spec, plan: TakeOverPlan) -> Mapp
             for id, files in map_of(reply.get("containers"), "containers").items()
         }
     except (CommandError, SpecError) as error:
-        if isinstance(error, CommandError) and older_version(here, plan.node, error, SINCE):
-            refuse(spec, f"Gary is too old on {plan.host}", "upgrade Gary there, and try again")
         cause = f"{plan.host} cannot list the files outside the containers' mounts ({error})"
         refuse(spec, cause, "check that 'docker diff' works for them on that host, and try again")
 

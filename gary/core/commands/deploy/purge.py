@@ -12,7 +12,7 @@ from gary.core.commands.deploy.remove import remove
 from gary.core.commands.deployment_lookup import held, no_such_deployment, still_to_deploy
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
-from gary.core.commands.peers import ask_each, older_version
+from gary.core.commands.peers import ask_each
 from gary.core.commands.preconditions import check_is_application, check_not_expelled, check_not_on_hold
 from gary.core.commands.volumes.purge_host import NOT_CREATED, POLL_S, begin, check_room
 from gary.core.commands.volumes.purger import ANSWER_WAIT_S, is_own
@@ -43,9 +43,6 @@ async def purge(here: CommandedNode, command: Command[Empty], granted: Deploymen
         check_is_application(deployment)
     state = State() if deployment is None else deployment.state
     reports, errors = await _survey(here, name, is_soon=not is_dry_run)
-    for node in (node for node, error in errors.items() if older_version(here, node, error, (0, 18))):
-        message = f"cannot remove the volumes of {name}: {here.cluster.display_name(node)} runs Gary 0.17"
-        raise CommandError(ErrorCode.REFUSED, message, "nothing was removed; upgrade that node first")
     if command.is_confined:  # The key deletes only what its own previews have left.
         own = salted_hash(id, command.operator.hex())
         reports = {node: each for node, each in reports.items() if not each["instances"] or each["creator"] == own}

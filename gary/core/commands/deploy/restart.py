@@ -8,7 +8,6 @@ from gary import spec as specs
 from gary.core.commands.command import Command
 from gary.core.commands.deploy.earlier_specs import refusing_bad_specs
 from gary.core.commands.deploy.generations import change
-from gary.core.commands.deploy.kept_containers import check_containers_are_kept
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.deployments.deployment import Deployment
@@ -37,7 +36,6 @@ async def restart(here: CommandedNode, command: Command, deployment: Deployment)
     if not names:
         raise CommandError(ErrorCode.CONFLICT, f"cannot restart {state.name}: it has no services")
     names = with_restart_dependents(state.spec, names) - (set() if names & hooks else hooks)
-    check_containers_are_kept(here, command, state, names)
     with refusing_bad_specs():
         spec = specs.restarted(state.spec, names, here.random_hex(MARK_SIZE_BYTES), recreates=command["recreate"])
         spec = started(spec, names & state.stopped_services)  # As in Compose.

@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 
 from gary.core.commands.command import Command
 from gary.core.commands.deploy.generations import change
-from gary.core.commands.deploy.kept_containers import check_containers_are_kept, is_older
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.preconditions import check_is_application
@@ -37,14 +36,13 @@ async def stop_or_start(here: CommandedNode, command: Command, deployment: Deplo
         message = f"no such service {min(unknown)!r:.80} in {state.name}"
         raise CommandError(ErrorCode.NOT_FOUND, message, f"available services: {listed(list(state.services))}")
     assert state.spec is not None
-    check_containers_are_kept(here, command, state, names)
     by_hand = {service_of(each.slot) for each in state.promises if each.reason_code is ReasonCode.STOPPED_BY_HAND}
     try:
         is_stop = command.operation is ops.STOP
         spec = stopped(state.spec, names) if is_stop else started(state.spec, names, by_hand, state.clock)
         if not is_stop and command["resume"] and spec.backup is not None:
             spec = replace(spec, backup=replace(spec.backup, is_paused=False))
-        if not is_stop and not command["resume"] and (finished := _finished(here, state, with_needed(spec, names))):
+        if not is_stop and not command["resume"] and (finished := _finished(state, with_needed(spec, names))):
             spec = restarted(spec, finished, here.random_hex(MARK_SIZE_BYTES), recreates=False)
         encode(spec)
     except SpecError as error:
@@ -55,11 +53,11 @@ async def stop_or_start(here: CommandedNode, command: Command, deployment: Deplo
     return await change(here, deployment, spec, command)
 
 
-def _finished(here: CommandedNode, state: State, names: set[str]) -> set[str]:
+def _finished(state: State, names: set[str]) -> set[str]:
     """Return the services among ``names`` whose replicas have all finished. A hook goes with its service."""
     assert state.spec is not None
     ended = {slot for slot, status in state.exits.last.items() if state.has_completed(slot, status.node)}
     active = (promise for own in state.active_promises.values() for promise in own)
-    others = {service_of(each.slot) for each in active if each.slot not in ended or is_older(here, each.node)}
+    others = {service_of(each.slot) for each in active if each.slot not in ended}
     finished = (names & set(map(service_of, ended))) - others - hooks_of(state.spec, state.services)
     return finished | hooks_of(state.spec, finished)

@@ -24,7 +24,7 @@ from gary.core.deployments.scheduling.placement import (
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.core.deployments.volumes.data_places import services_with_anonymous_data
 from gary.core.host.resources import AvailableResources
-from gary.core.nodes.node_profile import CPU_STEP, MEMORY_STEP_BYTES, Profile
+from gary.core.nodes.node_profile import MEMORY_STEP_BYTES, Profile
 from gary.model.identity import Slot, service_of
 from gary.spec import Mode, Partition, Service, Spec, ties
 from gary.spec.caches import has_only_anonymous_data
@@ -38,7 +38,7 @@ def max_free_capacity(profile: Profile, kept: Iterable[Service]) -> AvailableRes
     Nodes round down the capacity that they advertise. This rounds it up again, to avoid false warnings.
     """
     room, needs = profile.room, [requirement(service) for service in kept]
-    cpus = room.free_cpus + CPU_STEP + sum(needed.cpus for needed in needs)
+    cpus = room.free_cpus + sum(needed.cpus for needed in needs)
     memory_bytes = room.free_memory_bytes + MEMORY_STEP_BYTES + sum(needed.memory_bytes for needed in needs)
     return replace(
         room,

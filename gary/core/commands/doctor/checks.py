@@ -17,7 +17,6 @@ from gary.core.commands.doctor import (
     host,
     networks,
     peers,
-    proxy,
     versions,
 )
 from gary.core.commands.doctor.facts import HostFacts
@@ -56,7 +55,6 @@ CHECKS: tuple[Check, ...] = (
     networks.network,
     networks.tunnel,
     networks.ranges,
-    proxy.outdated,
     deployments.transfers,
     deployments.content,
 )

@@ -264,12 +264,6 @@ class _Examination:
             failed_downloads=tuple(sorted(set(self._failed_downloads()))),
             backups=tuple(sorted(self._backups(), key=lambda backups: backups.application)),
             replication=tuple(sorted(self._replication, key=lambda group: group.slot)),
-            proxies=tuple(
-                (deployment.name, service)
-                for _, deployment in sorted(here.deployments.items())
-                for service in deployment.state.services.values()
-                if service.docker_socket
-            ),
             capacities=tuple(self._capacities()),
             accepting_host_access=tuple(sorted(room.name for room in rooms if ALL not in room.policy.declines)),
             drained=tuple(sorted(map(here.cluster.display_name, filter(here.cluster.is_drained, here.cluster.alive)))),

@@ -11,7 +11,6 @@ from gary.core.io.data_requests import Feature
 from gary.core.io.io_requests import DiskFacts
 from gary.core.nodes.node_profile import Amounts
 from gary.model.host_faults import Condition
-from gary.spec import Service
 
 if TYPE_CHECKING:
     from gary.protocol.replies.problems import ProblemRow
@@ -269,8 +268,6 @@ class HostFacts:
     """Covers only the deployments that this node is a member of."""
     replication: tuple[ReplicationFacts, ...] = ()
     """Covers only the deployments that this node is a member of."""
-    proxies: tuple[tuple[str, Service], ...] = ()
-    """The services of those deployments that have ``docker_socket``, each with its application."""
     drained: tuple[str, ...] = ()
     """The names of the nodes that an operator has drained."""
     capacities: tuple[CapacityFacts, ...] = ()

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from gary.core.commands.command import Command
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.commands.peers import ask_each, older_version
+from gary.core.commands.peers import ask_each
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.volumes.data_places import stored_data
 from gary.core.deployments.volumes.retained_records import image_key, last_version
@@ -26,7 +26,6 @@ if TYPE_CHECKING:
     from gary.protocol.replies.images import EarlierImagesReply
 
 ANSWER_WAIT_S: Final = 5.0
-_SINCE: Final = (0, 18)
 
 
 async def earlier_images(here: CommandedNode, state: State, spec: Spec) -> dict[str, Pin]:
@@ -44,8 +43,6 @@ async def earlier_images(here: CommandedNode, state: State, spec: Spec) -> dict[
     for node, reply in sorted(replies.items()):
         try:
             if isinstance(reply, CommandError):
-                if older_version(here, node, reply, _SINCE):
-                    continue  # It has recorded no images.
                 raise reply
             found += [
                 (int(since), int(turn), name, pin_from_json(json.loads(str(pin))))

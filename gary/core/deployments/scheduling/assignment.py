@@ -385,7 +385,7 @@ def resilience(state: State, view: ClusterView) -> int:
     That is the spec's number, except for an unused external secret. The members of its users store one that is in use.
     """
     staying = len(view.alive) - sum(node in view.alive for node in view.draining | view.behind | view.unwritable)
-    if view.keeps_unused_secret and all(state.is_gone(guest.node) for guest in state.guests):
+    if state.value is not None and all(state.is_gone(guest.node) for guest in state.guests):
         return min(RESILIENCE_DEFAULT, staying)
     return 0 if state.spec is None else min(state.spec.resilience, staying)
 

@@ -49,7 +49,6 @@ class ClusterView:
     - ``unreachable``: likewise, the peers that each node's container traffic does not reach.
     - ``cannot_hold(node, service, address)``: why the node's host cannot serve a floating address; empty if it can.
     - ``refused_members``: the version of each live or awaited member whose Gary is too old; see ``old_peers``.
-    - ``keeps_unused_secret``: the deployment is an external secret, and all live nodes would stay its witnesses.
     """
 
     node: NodeId
@@ -72,7 +71,6 @@ class ClusterView:
     answering: frozenset[NodeId] = frozenset()
     unwatched: frozenset[NodeId] = frozenset()
     zones: Zones = field(default=NO_ZONES, compare=False, repr=False)
-    keeps_unused_secret: bool = False
     refused_members: Mapping[NodeId, str] = field(default_factory=dict)
 
     @property

@@ -129,12 +129,10 @@ def test_compose_project_name_does_not_duplicate_an_application_deployed_under_i
     commands.answers["ps"] = a_listing(a_summary("shop"))
     assert "--name shop to update it" in gary(agent, "deploy", "-d").stderr
     assert not deployed(commands)
-    commands.answers["deploy"] = DEPLOYED | {"changes": []}
-    gary(agent, "deploy", "-d")
     gary(agent, "deploy", "-d", "--name", "named")
     commands.answers["ps"] = a_listing(a_summary("shop"), a_summary("named"))
     gary(agent, "deploy", "-d")
-    assert [spec.name for spec in deployed(commands)] == ["shop", "named", "named"]
+    assert [spec.name for spec in deployed(commands)] == ["named", "named"]
 
 
 def test_the_rollback_command_names_all_files_and_profiles() -> None:

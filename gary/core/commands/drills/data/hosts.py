@@ -15,7 +15,6 @@ from gary.core.deployments.volumes.data_places import data_on
 from gary.core.images.artifacts import variant_for
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId
-from gary.model.versions import release_of
 from gary.spec.host_data import host_path_of, is_within, written_data
 from gary.spec.repositories import Backend, backend_of
 
@@ -87,15 +86,13 @@ async def _count_copies(here: CommandedNode, original: Deployment, snapshot: str
 
 
 def _obstacle(here: CommandedNode, state: State, node: NodeId) -> str:
-    room, profile = here.cluster.room(node), here.cluster.profile(node)
+    room = here.cluster.room(node)
     if room is None or not room.runtimes:
         return "has no container engine that responds"
     if room.only_votes or not room.accepting:
         return "accepts no new replicas"
     if here.networks.lacking([node]):
         return "has no private networks, which isolate a drill"
-    if profile is not None and release_of(profile.version) < release_of(here.advertising.profile().version):
-        return f"runs the older Gary {profile.version}"
     for service in state.services.values():
         if service.pin is not None and variant_for(service.pin, service.platform, room.abilities) is None:
             return f"has another platform than the image of {service.name}"

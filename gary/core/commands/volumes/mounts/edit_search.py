@@ -13,9 +13,8 @@ from typing import TYPE_CHECKING, Final
 from gary.core.commands.command import Command
 from gary.core.commands.member_engines import rejecting_invalid_arguments
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.commands.peers import older_version
 from gary.core.commands.volumes.mounts.carry_over import slots_writing, writable_relative_mounts
-from gary.core.commands.volumes.mounts.edits import TOO_OLD, Seen, uploaded_versions
+from gary.core.commands.volumes.mounts.edits import Seen, uploaded_versions
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.volumes.initial_contents import uploaded_path, version_of
 from gary.core.io.upload_requests import INSPECTION_S, LISTED_BYTES_MAX, InspectedUpload, InspectUpload
@@ -33,7 +32,6 @@ if TYPE_CHECKING:
 
 ANSWER_WAIT_S: Final = 2 * INSPECTION_S
 ASKED_MAX: Final = 8
-SINCE: Final = (0, 18)
 _LARGER_BYTES_MAX: Final = 1 << 30
 
 
@@ -92,10 +90,8 @@ async def inspect_host(
         request = here.tasks.call(node, ops.INSPECT_UPLOAD, {**arguments, "deployment": deployment.id}, ANSWER_WAIT_S)
         reply = await (here.tasks.timeout(request, ANSWER_WAIT_S) if node == here.node else request)
         return read(InspectedUpload, reply)
-    except SpecError:
+    except (SpecError, CommandError):
         return None
-    except CommandError as error:
-        return InspectedUpload(TOO_OLD) if older_version(here, node, error, SINCE) else None
 
 
 async def inspect(here: CommandedNode, command: Command, deployment: Deployment) -> InspectUploadReply:

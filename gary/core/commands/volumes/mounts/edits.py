@@ -25,8 +25,6 @@ from gary.spec.upload_modes import modes_of
 
 VERSIONS_MAX: Final = 16
 """How many earlier versions of a path are remembered. A host whose copy is older treats it as written."""
-TOO_OLD: Final = "too old"
-"""In place of a host's version: its agent cannot look, and applies only the edits of single files."""
 
 Seen = Mapping[NodeId, str | None]
 """For each host on which a service writes to a path, ``InspectedUpload.version``, or None if it has not answered.
@@ -42,7 +40,6 @@ class Obstacle(StrEnum):
     CHECKOUT = auto()
     UNREADABLE = auto()
     OTHER_TYPE = auto()
-    OLD_AGENT = auto()
     NOT_RESTARTED = auto()
     OLD_MODES = auto()
 
@@ -52,7 +49,6 @@ class Obstacle(StrEnum):
             Obstacle.CHECKOUT: f"it was deployed from the checkout on {hosts}, which no other checkout overwrites",
             Obstacle.UNREADABLE: f"on {hosts} it is a symbolic link, unreadable, or too large to check for writes",
             Obstacle.OTHER_TYPE: f"one of your copy and that on {hosts} is a file, and the other is a directory",
-            Obstacle.OLD_AGENT: f"Gary on {hosts} is too old for this edit; upgrade it, and deploy again",
             Obstacle.NOT_RESTARTED: f"on {hosts} it is edited when the service next starts",
             Obstacle.OLD_MODES: f"{hosts} still has the earlier modes",
         }[self]
@@ -105,8 +101,6 @@ def obstacle(
         return None
     if is_checkout(state, before, node):
         return Obstacle.CHECKOUT
-    if version == TOO_OLD:
-        return None if is_file and not modes else Obstacle.OLD_AGENT
     if version and is_version(version):
         return None if version.startswith(FILE) == is_file else Obstacle.OTHER_TYPE
     return {OTHER: Obstacle.WRITTEN, UNKNOWN: Obstacle.UNREADABLE}.get(version or "")
@@ -145,7 +139,7 @@ def choose_version(
     if Obstacle.CHECKOUT in blocked.values() or (seen and not waiting):
         return before, []
     plan.updated.append(mount.beside)
-    unseen = sorted(name(node) for node in waiting if seen[node] in (None, TOO_OLD))
+    unseen = sorted(name(node) for node in waiting if seen[node] is None)
     proviso = f"; on {listed(unseen)} it is used only if the service has not written there" if unseen else ""
     if modes:
         having = {node for node in having if is_checkout(state, before, node)}
