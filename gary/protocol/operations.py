@@ -701,8 +701,9 @@ BEGIN_PROMOTION: Operation[replication.PromoteReply] = Operation(
 SNAPSHOTS: Operation[replication.SnapshotsReply] = Operation(
     "snapshots", {_VIEW: "replication.snapshots:snapshots"}, f"{_GET}/snapshots", _SLOT
 )
+_SECRETS = Field("secrets", mapping, None)
 RESTORE_SNAPSHOT: Operation[replication.RestoreSnapshotReply] = Operation(
-    "restore_snapshot", {_ADMIN: "replication.snapshots:restore"}, f"{_POST}/snapshots/restore", *_SNAPSHOT
+    "restore_snapshot", {_ADMIN: "replication.snapshots:restore"}, f"{_POST}/snapshots/restore", *_SNAPSHOT, _SECRETS
 )
 REMOVE_SNAPSHOT: Operation[replication.RemoveSnapshotReply] = Operation(
     "remove_snapshot", {_ADMIN: "replication.snapshots:remove"}, f"{_POST}/snapshots/remove", *_SNAPSHOT
@@ -783,7 +784,7 @@ READ_BACKUP: Operation[backups.ReadBackupReply, backups.JobStep] = Operation(
     *_CHOICE,
     traits=_READS,
 )
-_RESTORE = (_SPEC, Field("content", text(64), None), _REPLACE, _DRY_RUN, _CREDENTIAL)
+_RESTORE = (_SPEC, Field("content", text(64), None), _SECRETS, _REPLACE, _DRY_RUN, _CREDENTIAL)
 RESTORE: Operation[deploy.DeployReply, backups.JobStep] = Operation(
     "restore",
     {_ADMIN | _CLUSTER_ADMIN: "backups.backups:Repositories.restore"},

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from dataclasses import replace
+from enum import StrEnum
 from typing import Final
 
 from gary.spec.files import File, Payload
@@ -19,6 +20,13 @@ DOCUMENT_NAME: Final = re.compile(re.escape(PREFIX) + NAME.pattern)
 VALUE_BYTES_MAX: Final = 500 * 1024
 
 
+class SecretChoice(StrEnum):
+    """The value that a restore uses for a secret that has changed since its data was saved."""
+
+    BACKUP = "backup"
+    PRESENT = "present"
+
+
 def secret(name: str, value: bytes) -> Spec:
     """Return the spec to deploy to store an external secret.
 
@@ -30,6 +38,30 @@ def secret(name: str, value: bytes) -> Spec:
 def external_files(spec: Spec) -> list[File]:
     mounted = [file for service in spec.services for file in service.files if file.external]
     return [*mounted, spec.backup.secret] if spec.backup is not None and spec.backup.secret.external else mounted
+
+
+def mounted_values(spec: Spec) -> dict[str, list[Payload]]:
+    """Return the values of the external secrets that services mount. After a rollback, one secret can have several.
+
+    The secret of the backups is left out, because only its present value opens the repository.
+    """
+    values: dict[str, list[Payload]] = {}
+    for file in external_files(spec):
+        if file.payload is not None and file.payload not in values.setdefault(file.external, []):
+            values[file.external].append(file.payload)
+    values.pop(spec.backup.secret.external if spec.backup else "", None)
+    return dict(sorted(values.items()))
+
+
+def restored_values(spec: Spec) -> dict[str, list[Payload]]:
+    """Return the ``mounted_values`` that the data of the spec's restore may depend on."""
+    return mounted_values(spec) if spec.restore and spec.restore.parts else {}
+
+
+def changed_since(old: Spec, new: Spec) -> list[str]:
+    """Return the external secrets that ``new`` mounts with a value which they do not have in ``old``."""
+    before = mounted_values(old)
+    return [name for name, now in mounted_values(new).items() if name in before and set(now) - set(before[name])]
 
 
 def with_external_backup_secret(spec: Spec, change: Callable[[File], File]) -> Spec:

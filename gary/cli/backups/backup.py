@@ -10,7 +10,7 @@ from gary.cli.deploy.deploy_steps import WAIT_TIMEOUT_S
 from gary.cli.exit_codes import BadInput
 from gary.cli.options import AsJson, OptionalApp, Yes, client, split_service
 from gary.cli.subcommands import subcommand
-from gary.cli.terminal import confirm, print_json, print_stderr, print_stdout, show
+from gary.cli.terminal import confirm, print_json, print_stderr, print_stdout, print_warnings, show
 from gary.protocol import operations as ops
 
 RepositoryAddress = Annotated[
@@ -81,6 +81,7 @@ def backups(
 @subcommand(
     "gary restore shop --dry-run",
     "gary restore shop --backup 3fa9c2d1",
+    "gary restore shop --use-secret db_password=backup",
     "gary restore shop --name shop-staging",
     "gary restore shop/db --snapshot 9c41e07b",
     "gary restore shop --repository s3:s3.example.com/backups/shop --secret-file backup.env",
@@ -108,6 +109,17 @@ def restore(
             help=(
                 "Restore into this application, and leave APP alone. It gets APP's data and secrets, but no ports, "
                 "domains, schedules or backups, and cannot connect out until you deploy to it."
+            ),
+        ),
+    ] = None,
+    use_secret: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--use-secret",
+            metavar="NAME=backup|present",
+            help=(
+                "Value for an external secret that has changed since the backup. 'backup' sets it back, for all "
+                "applications that use it. Can be repeated."
             ),
         ),
     ] = None,
@@ -139,6 +151,7 @@ def restore(
 
     The restore continues if this command is interrupted.
     """
+    from gary.cli.backups import restored_secrets
     from gary.cli.backups.after_restore import missing_steps
     from gary.cli.backups.backup_output import plan_lines, restored_lines
     from gary.cli.backups.backup_steps import (
@@ -148,16 +161,27 @@ def restore(
         repository_arguments,
         result_of,
     )
+    from gary.spec import from_stored_json
     from gary.spec.limits import NAME, NAME_RULE
 
+    choices = restored_secrets.parse_choices(use_secret or ())
     if snapshot is not None:
         from gary.cli.replication.replication_steps import restore_snapshot
 
         if id or repository or secret_file or replace or new_name is not None:
             raise BadInput("--snapshot cannot be used with --backup, --name, --repository, --secret-file or --replace")
+        if "backup" in choices.values():
+            raise BadInput("--snapshot cannot set a secret back", hint="first set the old value with 'gary secret set'")
         wait_s = None if detach else timeout_s
         restore_snapshot(
-            client(context), *split_service(app), snapshot, wait_s, is_dry_run=dry_run, asks=not yes, as_json=as_json
+            client(context),
+            *split_service(app),
+            snapshot,
+            wait_s,
+            choices,
+            is_dry_run=dry_run,
+            asks=not yes,
+            as_json=as_json,
         )
         return
     if "/" in app:
@@ -166,23 +190,35 @@ def restore(
     agent, name = client(context), app.lower()
     if new_name is not None and (new_name == name or not NAME.fullmatch(new_name)):
         raise BadInput(f"invalid --name {new_name!r}: expected {NAME_RULE}, other than {name}")
+    if new_name and choices:
+        raise BadInput("--use-secret cannot be used with --name: a duplicate gets the backup's values")
     arguments = {**repository_arguments(repository, secret_file), "id": id}
     items = agent.use_backups(ops.READ_BACKUP, name, arguments)
     found = result_of(items, lambda item: item if "spec" in item else None, is_quiet=as_json)
     found["released"] = [] if new_name else found["released"]
-    lines, notes = plan_lines(found), list[str]()
+    lines, notes, spec = plan_lines(found), list[str](), from_stored_json(found["spec"])
+    changed = [] if new_name else restored_secrets.changed_secrets(agent, spec, choices)
     if new_name:
         (found, notes), name = as_duplicate(agent, found, new_name), new_name
+        notes += restored_secrets.duplicate_notes(agent, spec, new_name)
         found["left_out"] += notes
     shown = {key: value for key, value in found.items() if key not in ("spec", "content", "can_duplicate")}
+    shown["changed_secrets"] = changed
+    if not dry_run:
+        restored_secrets.check_chosen(name, changed)
     if not as_json:
-        print_stdout(*lines, *notes)
+        print_stdout(*lines, *notes, *restored_secrets.secret_lines(changed))
     if not dry_run:
         if found["exists"] and not (yes or as_json):
             confirm(f"Stop {name}, set its data aside, and go back to this backup?")
-        answer = begin_restore(agent, found, replaces=replace, is_quiet=as_json)
+        answer = begin_restore(agent, found, choices, replaces=replace, is_quiet=as_json)
         shown["generation"] = answer["generation"]
-        finished = None if detach else finish_restore(agent, found, answer, timeout_s, as_json=as_json)
+        try:
+            finished = None if detach else finish_restore(agent, found, answer, timeout_s, as_json=as_json)
+            restored_secrets.set_back(agent, spec, changed)
+        except BaseException:
+            print_warnings(restored_secrets.not_set_back_warnings(spec, changed))
+            raise
         if finished is not None:
             shown |= {"set_aside": finished["set_aside"], "snapshots": finished.get("snapshots", [])}
         shown["missing"] = missing = missing_steps(agent, found, secret_file)

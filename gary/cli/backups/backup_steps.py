@@ -3,20 +3,21 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
+from gary.cli.backups.restored_secrets import create_missing
 from gary.cli.connection.client import Client
 from gary.cli.deploy.deploy_steps import INTERRUPTED_CHANGE, explain_ctrl_c, wait_and_report
 from gary.cli.deploy.deploy_wait import ProgressLines, status_or_error, status_unavailable_error
 from gary.cli.exit_codes import BadInput, NotConverged
 from gary.cli.status.replica_table import problem_lines
-from gary.cli.terminal import print_stderr, print_warnings, progress_steps
+from gary.cli.terminal import print_warnings, progress_steps
 from gary.model.errors import CommandError, ErrorCode, GaryError
 from gary.model.versions import UPGRADE_GUIDE
 from gary.protocol import operations as ops
-from gary.spec import external, from_stored_json, to_json
+from gary.spec import from_stored_json, to_json
 from gary.spec.limits import INLINE_BYTES_MAX
 from gary.spec.repositories import lender_of, repository
 from gary.text.shell_commands import shell_command
@@ -93,30 +94,18 @@ def as_duplicate(agent: Client, found: ReadBackupReply, name: str) -> tuple[Read
     return {**found, "name": name, "exists": exists, "pauses_schedule": False, "spec": to_json(spec)}, notes
 
 
-def begin_restore(agent: Client, found: ReadBackupReply, *, replaces: bool, is_quiet: bool) -> DeployReply:
+def begin_restore(
+    agent: Client, found: ReadBackupReply, secrets: Mapping[str, str], *, replaces: bool, is_quiet: bool
+) -> DeployReply:
     """Create the external secrets that the cluster lacks, and deploy the spec of a backup. Return the response."""
-    name, spec = found["name"], from_stored_json(found["spec"])
-    values = {file.external: file.payload.data for file in external.external_files(spec) if file.payload}
-    for secret, value in sorted(values.items()):
-        if value is not None and not _has_secret(agent, secret):
-            agent.call(ops.DEPLOY, spec=to_json(external.secret(secret, value)))
-            print_stderr(f"created the external secret {secret}")
-    arguments = {"spec": found["spec"], "content": found["content"] or None, "replace": replaces}
+    name = found["name"]
+    create_missing(agent, from_stored_json(found["spec"]))
+    arguments = {"spec": found["spec"], "content": found["content"] or None, "secrets": secrets, "replace": replaces}
     with explain_ctrl_c(INTERRUPTED_CHANGE, name):
         items = agent.use_backups(ops.RESTORE, name, arguments)
         answer = result_of(items, lambda item: item if "generation" in item else None, is_quiet=is_quiet)
     print_warnings(answer["warnings"])
     return answer
-
-
-def _has_secret(agent: Client, name: str) -> bool:
-    try:
-        agent.call(ops.SECRET, app=external.PREFIX + name)
-    except CommandError as error:
-        if error.code is not ErrorCode.NOT_FOUND:
-            raise
-        return False
-    return True
 
 
 def finish_restore(

@@ -15,12 +15,13 @@ from gary.core.commands.deployment_lookup import held, to_deploy
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.generations.external_secret_values import origin_of, origins, with_secret_values
+from gary.core.deployments.generations.external_secret_values import Value, origin_of, origins, with_secret_values
 from gary.core.tasks import TimedOut
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import Generation
+from gary.protocol import operations as ops
 from gary.spec import Spec, SpecError
-from gary.spec.external import PREFIX, external_files
+from gary.spec.external import PREFIX, SecretChoice, external_files, restored_values
 from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
@@ -61,7 +62,10 @@ async def with_external_secrets(here: CommandedNode, command: Command, spec: Spe
     current = held(here, here.enrolment.id_of(spec.name))
     if current is not None:
         _check_operators(here, spec, current)
-    spec = with_secret_values(spec, here.secrets.values(origins(spec)), None if current is None else current.state.spec)
+    values = here.secrets.values(origins(spec))
+    if command.operation is ops.RESTORE:
+        values |= _chosen_backup_values(spec, values, command["secrets"] or {})
+    spec = with_secret_values(spec, values, None if current is None else current.state.spec)
     try:
         specs.encode(spec)
     except SpecError as error:
@@ -69,6 +73,22 @@ async def with_external_secrets(here: CommandedNode, command: Command, spec: Spe
         hint = "define large secrets and configs with 'file:' in the Compose file; those are uploaded separately"
         raise CommandError(ErrorCode.BAD_REQUEST, message, hint) from error
     return spec
+
+
+def _chosen_backup_values(spec: Spec, present: Mapping[str, Value], choices: Mapping[str, str]) -> dict[str, Value]:
+    """Return the values that a restore keeps. As after a rollback, they stay until a secret is set or a file deployed.
+
+    Raises ``CommandError`` if a secret has changed since the backup, and ``choices`` does not say which value to use.
+    """
+    kept = {}
+    for name, saved in restored_values(spec).items():
+        old = [payload for payload in saved if name in present and payload != present[name].payload]
+        if old and choices.get(name) == SecretChoice.BACKUP:
+            kept[name] = replace(present[name], payload=old[0])
+        elif old and choices.get(name) != SecretChoice.PRESENT:
+            message = f"cannot restore {spec.name}: the secret {name} has changed since the backup"
+            raise CommandError(ErrorCode.REFUSED, message, "choose its value with --use-secret")
+    return kept
 
 
 def _check_operators(here: CommandedNode, spec: Spec, application: Deployment) -> None:

@@ -25,14 +25,17 @@ from gary.core.commands.replication.survey import (
 )
 from gary.core.deployments.backups.restores import unfinished
 from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.generations.generation_clocks import dated
 from gary.core.io.snapshot_requests import DeleteSnapshots
 from gary.core.replication.failover.protocol import Position, descends
 from gary.core.replication.failover.records import Snapshot, decode_position
 from gary.core.replication.store.history import is_in_lineage, kept_snapshots
 from gary.model.errors import CommandError, ErrorCode
-from gary.model.identity import NodeId
+from gary.model.identity import NodeId, next_clock
 from gary.model.promotion_hints import promotion_hint
 from gary.protocol import operations as ops
+from gary.spec.external import SecretChoice, changed_since
+from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
     from gary.core.replication.group import Group
@@ -79,12 +82,28 @@ async def restore(here: CommandedNode, command: Command, deployment: Deployment)
         hint = "try again" if survey.may_home_serve else f"it needs a home, so bring that host back; or, {promote}"
         raise CommandError(ErrorCode.CONFLICT, message, hint)
     source = home if home in hosts else next(iter(hosts))
+    _check_secrets(command, deployment, survey, hosts[source].taken_s)
     snapshot: LocatedSnapshot = {**json.snapshot(hosts[source]), "node_name": json.names(source)}
     row: RestorePoint = {"kind": RESTORE, "slots": list(survey.slots), "to": json.names(home), "snapshot": snapshot}
     if command.has_flag("dry_run"):
         return {**row, "step": "planned"}
     arguments = {"group": survey.id, "position": hosts[source].position, "source": source, "reply": row}
     return await forward(here, deployment, home, ops.BEGIN_SNAPSHOT_RESTORE, arguments, STATUS_HINT)
+
+
+def _check_secrets(command: Command, deployment: Deployment, survey: Survey, taken_s: float) -> None:
+    """Raise ``CommandError`` if an external secret has changed since ``taken_s``, unless the user accepts that."""
+    state, choices = deployment.state, command["secrets"] or {}
+    kept = sorted(state.specs, key=lambda generation: generation.order)
+    earlier = [each for each in kept if dated(state, each).clock <= next_clock(taken_s, 0)]
+    changed = changed_since(state.specs[(earlier or kept[:1])[-1]], state.spec) if state.spec else []
+    if names := [name for name in changed if choices.get(name) != SecretChoice.PRESENT]:
+        message = f"cannot restore {survey.name}: the secret {names[0]} has changed since that snapshot"
+        hint = (
+            f"its data may accept only the old value. First set that again with 'gary secret set'; or add "
+            f"'{shell_command('--use-secret {}=present', names[0])}', and then set the present one in the data"
+        )
+        raise CommandError(ErrorCode.REFUSED, message, hint)
 
 
 async def remove(here: CommandedNode, command: Command, deployment: Deployment) -> RemoveSnapshotReply:

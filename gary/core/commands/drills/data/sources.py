@@ -27,6 +27,7 @@ from gary.core.deployments.backups import restores
 from gary.core.deployments.backups.backup_history import backup_of
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.generations.external_secret_values import with_secret_values
 from gary.core.deployments.jobs.restored_jobs import completed_jobs, with_done_jobs
 from gary.core.deployments.replication.replicated_groups import group_with
 from gary.core.deployments.scheduling.assignment import current_assignments
@@ -46,6 +47,7 @@ from gary.core.tasks import TaskFailed
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import DeploymentId, NodeId, Slot, service_of
 from gary.spec import Backup, BackupPart, Restore, Spec
+from gary.spec.external import changed_since
 from gary.spec.stops import started
 from gary.text.shell_commands import shell_command
 from gary.transfer.base import Blob
@@ -133,6 +135,7 @@ class DrillSource:
         self.parts, self._content = list(manifest.parts), manifest.content
         self.id, self.age_s = chosen.name.id, describe_backup(here, chosen)["age_s"]
         self.notes = [f"the backup lacks {line}" for line in manifest.left_out]
+        self._name_changed_secrets()
 
     async def choose_copy(self, wanted: str = "") -> None:
         """Use the snapshot with the ID ``wanted``, if any, and this host's newest snapshot of each other group."""
@@ -167,6 +170,7 @@ class DrillSource:
                 ]
         self.spec = with_done_jobs(self.spec, self._completed_jobs, self.parts)
         self._name_uncopied()
+        self._name_changed_secrets()
 
     async def _choose_snapshot(self, id: str) -> State:
         """Hold the snapshot, take the spec of its time, and return the state with that spec."""
@@ -188,6 +192,17 @@ class DrillSource:
     def _hold(self, group: Group, position: Position) -> None:
         self._held[group] = position
         self._holds.enter_context(group.reading(position))
+
+    def _name_changed_secrets(self) -> None:
+        """The drill runs with the secrets of its data's time, so it cannot show that clients could log in today."""
+        state = self._original.state
+        present = with_secret_values(self.spec, self._node.secrets.values_for(state), None)
+        changed = {*changed_since(self.spec, present), *(changed_since(self.spec, state.spec) if state.spec else ())}
+        self.notes += [
+            f"the present value of the secret {name}, which has changed since; the drill uses the old one, and a "
+            "restore needs --use-secret"
+            for name in sorted(changed)
+        ]
 
     def _name_uncopied(self) -> None:
         state = self._original.state
