@@ -35,6 +35,7 @@ from aiohttp.web_server import Server
 
 from gary.api import unix_socket
 from gary.api.connections import Connection, Connections, Limits
+from gary.api.old_cli import check_cli
 from gary.config import ControlSocket
 from gary.core.messaging.stream_batches import Unpacker
 from gary.model.errors import CommandError, ErrorCode, SocketUnusable
@@ -196,6 +197,7 @@ class Api:
                 raise _Refusal(403, reason, "use the gary CLI or curl, with the host name localhost")
             await self._read_body(request)
             connection.on_body_received()
+            check_cli(request.path, request.headers)
             response = await _route(endpoints, request)
         except _Refusal as refusal:
             response = self._error(refusal, refusal.status)

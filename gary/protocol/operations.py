@@ -443,8 +443,7 @@ LOCAL_FILTERED_PREVIOUS_LOGS: Operation[containers.LogsReply, containers.LogsIte
 
 _USE_DATA = Field("use_data", strings, None)
 _NEW_DATA = Field("new_data", flag, False)
-_NO_WAY_BACK = Field("no_way_back", flag, False)  # Only Gary 0.17 acts on it.
-_CHANGE = (_SPEC, _DRY_RUN, _REPLACE, _NO_WAY_BACK, _CREDENTIAL)
+_CHANGE = (_SPEC, _DRY_RUN, _REPLACE, _CREDENTIAL)
 DEPLOY: Operation[deploy.DeployReply] = Operation(
     "deploy",
     {_DEPLOY | _CLUSTER_DEPLOY | _CREATOR: "deploy.deploy:deploy"},

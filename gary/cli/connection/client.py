@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import quote, urlencode
 
+from gary import __version__
 from gary.cli.access.key_file import load_key
 from gary.cli.connection.http_response import HttpResponse
 from gary.cli.connection.socket_reader import SocketReader
@@ -253,7 +254,8 @@ class UnixConnection:
         """Connect if necessary, and send the request. ``url`` must be percent-encoded."""
         if not self._is_connected:
             self.connect()
-        fields = {"Host": "localhost", "Connection": "close", "Content-Length": len(body), **(headers or {})}
+        fields = {"Host": "localhost", "User-Agent": f"gary/{__version__}", "Connection": "close"}
+        fields |= {"Content-Length": str(len(body)), **(headers or {})}
         head = "".join(f"{name}: {value}\r\n" for name, value in fields.items())
         self._socket.sendall(f"{method} {url} HTTP/1.1\r\n{head}\r\n".encode() + body)
 

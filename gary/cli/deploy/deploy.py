@@ -145,7 +145,6 @@ def deploy(
             help="Create volumes and directories even if another host has that data, or is down and may have it.",
         ),
     ] = False,
-    no_way_back: Annotated[bool, typer.Option("--no-way-back", hidden=True)] = False,  # Only Gary 0.17 needs it.
     yes: Yes = False,
     as_json: AsJson = False,
     verbose: Verbose = False,
@@ -201,7 +200,7 @@ def deploy(
     check_no_older_nodes(client(context), found.spec, is_partial=bool(named))
     found = found if build is False else with_own_tags(found, client(context))
     kept = images_to_keep(found.spec, keep_images or ())
-    body: dict[str, object] = {"dry_run": dry_run, "replace": replace, "no_way_back": no_way_back}
+    body: dict[str, object] = {"dry_run": dry_run, "replace": replace}
     body |= {"take_over": take_over}
     body |= {"new_data": True} if new_data else {}  # Gary 0.17 rejects the field.
     body |= {"use_data": use_data} if use_data else {}
@@ -253,7 +252,7 @@ def deploy(
             return
         if not dry_run and not detach:
             flags = {"--replace": replace, "--build": build, "--no-build": build is False}
-            flags |= {"--no-way-back": no_way_back, "--take-over": take_over, "--no-deps": no_deps}
+            flags |= {"--take-over": take_over, "--no-deps": no_deps}
             advice = f"To roll back, run: {shell_command('gary rollback {}', app)}"
             if answer["created"] or planned is not None:
                 advice = context.meta.get(

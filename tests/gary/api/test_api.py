@@ -80,7 +80,6 @@ def _request_json(agent: AgentDouble, method: str, path: str, body: object = Non
                 "spec": {"name": "a"},
                 "dry_run": True,
                 "replace": False,
-                "no_way_back": False,
                 "operator": None,
                 "take_over": False,
                 "services": None,
@@ -435,3 +434,28 @@ def test_an_error_that_quotes_huge_input_keeps_its_beginning_and_its_end(agent: 
     assert (status, len(message) <= 16_000) == (400, True)
     assert message.startswith(f"join: body: unknown argument '{'y' * 64}'; ")
     assert "HOST:PORT" in message[-100:]
+
+
+_OLD_CLI = "Host: localhost\r\nConnection: close\r\nContent-Length: 0\r\n"
+
+
+@pytest.mark.parametrize(
+    ("path", "headers", "is_refused"),
+    [
+        ("nodes", _OLD_CLI, True),
+        ("nodes", f"{_OLD_CLI}Content-Type: application/json\r\n", True),
+        ("nodes", f"{_OLD_CLI}User-Agent: gary/0.1.0\r\n", True),
+        ("version", _OLD_CLI, False),
+        ("nodes", f"{_OLD_CLI}User-Agent: gary/99.0\r\n", False),
+        ("nodes", f"{_OLD_CLI}User-Agent: script/0.1\r\n", False),
+        ("nodes", "Host: localhost\r\nConnection: close\r\n", False),
+    ],
+)
+def test_only_an_older_cli_is_told_to_upgrade(
+    agent: AgentDouble, commands: PreparedCommands, path: str, headers: str, is_refused: bool
+) -> None:
+    with socket.socket(socket.AF_UNIX) as connection:
+        connection.connect(str(agent.socket_path))
+        connection.sendall(f"GET /v1/{path} HTTP/1.1\r\n{headers}\r\n".encode())
+        response = connection.makefile("rb").read()
+    assert (b"upgrade Gary on this machine" in response, not commands.asked) == (is_refused, is_refused)

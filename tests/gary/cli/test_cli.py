@@ -384,10 +384,9 @@ def test_deploy_names_the_nodes_whose_upgrade_it_waits_for(
     agent: AgentDouble, commands: PreparedCommands, compose_file: Path
 ) -> None:
     commands.answers["deploy"] = DEPLOYED | {"waits_for": ["node-b", "node-c"], "needs": ["services.web.shm_size"]}
-    waited = gary(agent, "deploy", compose_file, "--no-way-back")
+    waited = gary(agent, "deploy", compose_file)
     assert waited.exit_code == 1
     assert "upgrade of node-b, node-c to a Gary version that supports services.web.shm_size" in waited.stderr
-    assert commands.asked[-1][1]["no_way_back"] is True
     assert gary(agent, "deploy", compose_file, "--detach").exit_code == 0
 
 
