@@ -1,4 +1,4 @@
-"""The domains that a service has through Traefik's labels, and the labels for ``x-gary.domain``."""
+"""The domains that a service has through its routing labels, and the labels for ``x-gary.domain``."""
 
 from __future__ import annotations
 
@@ -20,7 +20,11 @@ _UNAVAILABLE_PRIORITY, _WILDCARD_PRIORITY = -1, -200
 _DOMAIN: Final = re.compile(r"(?=.{1,253}$)(\*\.)?([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)+[a-z][a-z0-9-]{0,61}[a-z0-9]")
 _RULE: Final = re.compile(r"traefik\.(?:http|tcp)\.routers\.([^.]+)\.rule", re.IGNORECASE)
 _TARGET: Final = re.compile(r"traefik\.http\..+\.(?:server\.port|server\.url|service)", re.IGNORECASE)
-_HOST: Final = re.compile(r"""Host(?:SNI)?\(\s*[`"]([^`"]+)""", re.IGNORECASE)
+_HOSTS: Final = re.compile(r"""Host(?:SNI)?\s*\(((?:\s*[`"][^`"]+[`"]\s*,?)+)""", re.IGNORECASE)
+_QUOTED: Final = re.compile(r"""[`"]([^`"]+)[`"]""")
+CADDY_SITE: Final = re.compile(r"caddy(?:_[0-9]+)?")
+"""The label with the addresses of a site, for caddy-docker-proxy."""
+_CADDY_ADDRESS: Final = re.compile(r"(?:https?://)?([a-z0-9*.-]+)(?::[0-9]+)?(?:/.*)?")
 
 
 def checked_domain(written: str) -> str:
@@ -42,7 +46,7 @@ def is_wildcard(domain: str) -> bool:
 def domain_labels(domains: Sequence[str], port: int | None) -> dict[str, str]:
     labels = {"traefik.enable": "true", **dict(_routers(_OWN, domains))}
     if port is not None:
-        labels[f"traefik.http.services.{_OWN}{_key(domains[0])}.loadbalancer.server.port"] = str(port)
+        labels[f"traefik.http.services.{router_name(domains[0])}.loadbalancer.server.port"] = str(port)
     return labels
 
 
@@ -69,6 +73,10 @@ def _routers(prefix: str, domains: Sequence[str], priority: int = 0) -> Iterator
             yield f"{router}.priority", str(own)
 
 
+def router_name(domain: str) -> str:
+    return _OWN + _key(domain)
+
+
 def _key(domain: str) -> str:
     return domain.removeprefix("*").replace(".", "_")
 
@@ -79,18 +87,20 @@ def names_its_port(service: Service) -> bool:
 
 
 def domains_in(labels: Iterable[tuple[str, str]]) -> set[str]:
-    """Return the names in the rules of all routers, also of those that the user has written."""
-    return {name.lower() for key, rule in labels if _RULE.fullmatch(key) for name in _HOST.findall(rule)}
-
-
-def wildcard_routers(spec: Spec) -> set[frozenset[tuple[str, str]]]:
-    """Return the labels with the rule and the priority of each router that names a wildcard."""
-    found = set()
-    for labels in (each for service in spec.services for each in (service.labels, service.service_labels)):
-        for key, _ in (label for label in labels if any(map(is_wildcard, domains_in([label])))):
-            terms = key.lower(), key.lower().removesuffix("rule") + "priority"
-            found.add(frozenset(label for label in labels if label[0].lower() in terms))
+    """Return the names in the rules of all routers, also of those that the user has written, and of Caddy's sites."""
+    found = set[str]()
+    for key, value in labels:
+        if _RULE.fullmatch(key):
+            found.update(name.lower() for names in _HOSTS.findall(value) for name in _QUOTED.findall(names))
+        elif CADDY_SITE.fullmatch(key):
+            found.update(caddy_hosts(value))
     return found
+
+
+def caddy_hosts(addresses: str) -> set[str]:
+    """Return the hosts in a site's addresses. A snippet and an address such as ``:80`` have none."""
+    matches = map(_CADDY_ADDRESS.fullmatch, addresses.lower().replace(",", " ").split())
+    return {found[1] for found in matches if found}
 
 
 def declared_domains(service: Service) -> list[str]:

@@ -264,6 +264,31 @@ def test_a_deployer_keeps_a_wildcard_but_cannot_put_it_before_the_names_of_other
         assert "wildcard" in scene.refusal("deploy", spec=to_json(changed))
 
 
+@pytest.mark.long
+def test_a_deployer_changes_no_route_whose_domain_or_name_another_application_has():
+    def routed(*pairs):
+        return {"labels": tuple(sorted((f"traefik.http.{key}", value) for key, value in dict(pairs).items()))}
+
+    own, auth = ("routers.shop.rule", "Host(`shop.example.com`)"), ("middlewares.auth.basicauth.users", "a:b")
+    part = ("routers.cart.rule", "Host(`www.example.com`) && PathPrefix(`/cart`)")
+    scene = Scene(**routed(own, auth, part))
+    scene.grant("deploy")
+    by_admin(scene, app(1, name="shop-www", **routed(("routers.shop-www.rule", "Host(`www.example.com`)"), auth)))
+    for change, reason in [
+        ((own[0], f"{own[1]} && Path(`/a`) || PathPrefix(`/`)"), "the router shop is not limited"),
+        ((part[0], "Host(`www.example.com`)"), "cannot use the domain www.example.com"),
+        (("routers.cart.priority", "1000"), "cannot use the domain www.example.com"),
+        ((auth[0], "c:d"), "cannot define the HTTP middleware auth"),
+        (("routers.shop-www.rule", own[1]), "cannot define the HTTP router shop-www"),
+        (("services.web-shop-www.loadbalancer.server.port", "80"), "could clash"),
+    ]:
+        with pytest.raises(CommandError, match=reason):
+            scene.run("deploy", spec=to_json(scene.changed(**routed(own, auth, part, change))))
+    narrower, compressed = (own[0], f"{own[1]} && (Path(`/a`) || Path(`/b`))"), ("routers.cart.middlewares", "shop-zip")
+    allowed = routed(narrower, auth, part, compressed, ("middlewares.shop-zip.compress", "true"))
+    assert scene.run("deploy", spec=to_json(scene.changed(**allowed)))["generation"] == 2
+
+
 # Revocation
 
 

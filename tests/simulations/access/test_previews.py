@@ -247,6 +247,22 @@ def test_production_keeps_its_domain_while_it_has_no_container():
     assert all("another application has it" in message for message in taken)
 
 
+def test_a_preview_takes_no_new_domain_while_all_nodes_of_an_application_are_down():
+    scene = Scene()
+    cluster, waiting = scene.cluster, "waiting.preview.example.com"
+    scene.deploy(site())
+    unplaced = site("blog", waiting, constraints=(Constraint("node.hostname", True, "none"),))
+    cluster.deploy(last := cluster.hosts[2], replace(unplaced, resilience=1))
+    cluster.run(5.0)
+    cluster.kill(last)
+    cluster.run(40.0)
+    assert "nodes are all down (n2)" in scene.refusal("deploy", spec=to_json(site("shop-pr-2", waiting)))
+    scene.run("restart", app="shop-pr-1")
+    cluster.restart(last)
+    cluster.run(20.0)
+    assert "another application has it" in scene.refusal("deploy", spec=to_json(site("shop-pr-2", waiting)))
+
+
 def test_production_cannot_add_the_domain_of_a_preview_that_waits_for_a_host():
     scene, domain = Scene(), "pr-1.preview.example.com"
     cluster, nowhere = scene.cluster, (Constraint("node.hostname", True, "none"),)

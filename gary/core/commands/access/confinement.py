@@ -28,10 +28,10 @@ from gary.protocol import operations as ops
 from gary.protocol.operations import Caller
 from gary.runtime.base import volume_names
 from gary.spec import Backup, File, Payload, RuntimeName, Service, Spec, SpecError, from_json
-from gary.spec.domains import domains_in, wildcard_routers
 from gary.spec.external import PREFIX, external_files
 from gary.spec.host_data import application_directory, is_application_path, is_within, source_of
 from gary.spec.pinning import without_pins_and_restarts
+from gary.spec.routes import domains_of, route_faults
 from gary.spec.stops import as_started
 from gary.text.shell_commands import shell_command
 
@@ -183,12 +183,11 @@ def _added_access(
         yield "it changes a secret, which other applications may use"
     yield from _added_host_access(spec)
     yield from (f"it sets {_KEYS.get(field, field)}" for field in _added_admin_fields(old, spec))
-    if wildcard_routers(spec) - wildcard_routers(old):
-        yield "it adds or changes the route of a wildcard domain, which could take the names of other applications"
+    yield from route_faults(old, spec)
     yield from _added_logging(old, spec)
     yield from _exposed_credentials(old, spec, has_images=has_images)
     yield from _ports_of_agents(here, old, spec)
-    foreign = previews.foreign_domains(here, creator, spec.name, added_domains(old, spec))
+    foreign = previews.foreign_domains(here, creator, spec.name, domains_of(spec) - domains_of(old))
     yield from (f"it adds the domain {name}" for name in foreign)
 
 
@@ -286,14 +285,6 @@ def _ports_of_agents(here: CommandedNode, old: Spec, spec: Spec) -> Iterator[str
     for service in spec.services:
         for port, protocol in sorted(published_ports(service, reserved) - kept):
             yield f"the service {service.name} would publish port {port}/{protocol}, which Gary uses"
-
-
-def added_domains(old: Spec | None, new: Spec) -> list[str]:
-    return sorted(_domains(new) - (set() if old is None else _domains(old)))
-
-
-def _domains(spec: Spec) -> set[str]:
-    return domains_in(label for service in spec.services for label in (*service.labels, *service.service_labels))
 
 
 def _unpinned(state: State, services: Iterable[Service]) -> Iterator[str]:

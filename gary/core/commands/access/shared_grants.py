@@ -1,7 +1,8 @@
 """Checks that a key has access now to the external secrets and shared networks that it adds to an application.
 
 What a spec proves is not enough. A rollback brings back an admin's proofs, and a revoked key still knows a network's.
-Nobody may add another application's domain or ingress port.
+Nobody may add another application's domain or ingress port, and no key with the role ``deploy`` may change a route
+whose domain or name another application has too.
 """
 
 from __future__ import annotations
@@ -10,11 +11,12 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from gary.core.commands.access.confinement import added_domains, added_shared, describe_shared
+from gary.core.commands.access.confinement import added_shared, describe_shared
 from gary.core.commands.access.previews import owner_of
 from gary.core.commands.command import Command
 from gary.core.commands.deployment_lookup import held
 from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.node_names import listed
 from gary.core.commands.peers import ask_each
 from gary.core.commands.preconditions import not_held
 from gary.core.deployments.deployment import Deployment
@@ -28,6 +30,7 @@ from gary.model.roles import Role
 from gary.protocol import operations as ops
 from gary.spec import Spec
 from gary.spec.domains import declared_domains, domains_in
+from gary.spec.routes import changed_claims, claims_of, domains_of
 from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
@@ -45,15 +48,17 @@ async def check_added(here: CommandedNode, command: Command, deployment: Deploym
     """
     state, key = State() if deployment is None else deployment.state, command.operator
     is_limited = bool(key) and not here.key_access.has_role(key, Role.DEPLOY)
-    added, declared = added_domains(state.spec, spec), {d for each in spec.services for d in declared_domains(each)}
     opens_none = state.drill or command.operation in (ops.RUN, ops.RESOLVE_RUN)
     ports = {} if opens_none else _added_ports(here, state.spec, spec)
-    if is_limited and command.is_confined and owner_of(here, command, state, spec.name):
-        running = replace(spec, services=tuple(service for service in spec.services if service.replicas))
-        if added or running.services:
-            await _check_free(here, spec.name, {*added, *added_domains(None, running)}, ports, is_preview=True)
-    elif ports or (declared.intersection(added) and not state.drill):
-        await _check_free(here, spec.name, declared.intersection(added), ports, is_preview=False)
+    declared = {domain for each in spec.services for domain in declared_domains(each)} - domains_of(state.spec)
+    changed = changed_claims(state.spec or Spec(spec.name, ()), spec) if command.is_confined else set()
+    claims = changed | (set() if state.drill else declared)
+    if command.is_confined and owner_of(here, command, state, spec.name):
+        claims |= domains_of(replace(spec, services=tuple(service for service in spec.services if service.replicas)))
+    if changed:
+        _check_no_owner_is_down(here)
+    if ports or claims:
+        await _check_free(here, spec.name, claims, ports, needs_all=bool(changed))
     elif not is_limited:
         return
     for name in added_shared(state.spec, spec) if is_limited else ():
@@ -95,37 +100,51 @@ def _added_ports(here: CommandedNode, old: Spec | None, new: Spec) -> dict[str, 
     }
 
 
+def _check_no_owner_is_down(here: CommandedNode) -> None:
+    """Only its members know the domains of an application without containers."""
+    if down := sorted({here.cluster.display_name(node) for nodes in here.losses.lost().values() for node in nodes}):
+        message = f"cannot check which domains are in use: an application's nodes are all down ({listed(down)})"
+        raise CommandError(ErrorCode.CONFLICT, message, "try again when one is back, or ask an admin to deploy")
+
+
 async def _check_free(
-    here: CommandedNode, name: str, domains: set[str], ports: dict[str, str], *, is_preview: bool
+    here: CommandedNode, name: str, claims: set[str], ports: dict[str, str], *, needs_all: bool
 ) -> None:
     """Ask all live nodes, because the proxy's network does not know the domains of an application without containers.
 
-    A preview needs every answer. A node with Gary 0.17 gives none, and would publish the preview's plain names.
+    ``claims``: see ``claims_of``. ``needs_all``: a node that does not answer is a reason to refuse.
     """
     salt = here.random_hex(SALT_SIZE_BYTES)
-    sought = {salted_hash(salt, each): each for each in sorted({*domains, *ports})}
+    sought = {salted_hash(salt, each): each for each in sorted({*claims, *ports}, key=lambda each: (" " in each, each))}
     own = salted_hash(salt, here.enrolment.id_of(name)[:APPLICATION_ID_LENGTH])
     arguments = {"salt": salt, "except": own, "digests": list(sought)}
     replies = await ask_each(here, sorted(here.cluster.alive), ops.SEARCH_DOMAINS, arguments, ANSWER_WAIT_S)
     for node, reply in sorted(replies.items()):
         if not isinstance(reply, CommandError) and isinstance(taken := reply.get("taken"), list):
             for found in (each for digest, each in sought.items() if digest in taken):
-                if found in ports:
-                    message = f"cannot publish port {ports[found]}: another application has it"
-                    hint = "publish another port, or first stop that application"
-                    raise CommandError(ErrorCode.NAME_TAKEN, message, hint)
-                message = f"cannot use the domain {found}: another application has it"
-                raise CommandError(ErrorCode.NAME_TAKEN, message, "first deploy that application without the domain")
-        elif is_preview:
+                raise _taken(found, ports)
+        elif needs_all:
             message = f"cannot check which domains are in use: {here.cluster.display_name(node)} has not answered"
-            raise CommandError(ErrorCode.CONFLICT, message, "try again; all nodes need Gary 0.18")
+            raise CommandError(ErrorCode.CONFLICT, message, "nothing was changed; try again")
+
+
+def _taken(found: str, ports: dict[str, str]) -> CommandError:
+    """Of the claims, only a domain has no space."""
+    if found in ports:
+        what, hint = f"publish port {ports[found]}", "publish another port, or first stop that application"
+    elif " " in found:
+        what, hint = f"define the {found}", "give it another name"
+    else:
+        what = f"use the domain {found}"
+        hint = "first deploy that application without the domain; only an admin can change a route of a shared one"
+    return CommandError(ErrorCode.NAME_TAKEN, f"cannot {what}: another application has it", hint)
 
 
 async def answer_search(here: CommandedNode, command: Command) -> SearchDomainsReply:
     """Reply with the hashes of others' domains and ports. A network knows domains also while their nodes are down."""
     salt, used = command["salt"], set[tuple[str, str]]()
     for id, state in ((id, each.state) for id, each in here.deployments.items() if not each.state.drill):
-        used |= {(id[:APPLICATION_ID_LENGTH], name) for name in (added_domains(None, state.spec) if state.spec else ())}
+        used |= {(id[:APPLICATION_ID_LENGTH], name) for name in (claims_of(state.spec) if state.spec else ())}
         for port, node in (*_open_ports(here, state.spec), *_host_ports(state)):
             used |= {(id[:APPLICATION_ID_LENGTH], f"{port} on {each}") for each in (node, _ANY_NODE)}
         for guest in (each for each in state.guests if not state.is_gone(each.node)):
