@@ -102,8 +102,10 @@ class Restore:
     """An operator's request to replace the application's data with the ``parts`` of the backup with the ID ``backup``.
 
     ``id`` is new for each request. The slots of a part do not start until their node has restored it.
+    ``source``: the repository and secret of a duplicate's original. Otherwise the application's own settings apply.
     """
 
     id: str
     backup: str
     parts: tuple[BackupPart, ...] = ()
+    source: Backup | None = None

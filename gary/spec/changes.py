@@ -154,6 +154,9 @@ def _entries(value: Spec | Service) -> dict[str, Any]:
         "restore",
         "is_confined",
         "approved_volumes",
+        "is_isolated",
+        "copy_of",
+        "drill",
     )
     read = {field.name: getattr(value, field.name) for field in fields(value) if field.name not in excluded}
     if isinstance(value, Service):

@@ -22,7 +22,7 @@ NOT_IN_CONTAINER: Final = frozenset(
         *("entries", "addresses", "service_labels", "depends_on", "backup", "replicate", "timezone"),
         *("update", "rollback", "rollback_parallelism", "is_job", "spread", "pull_policy", "healthcheck_defaults"),
         *("routing_labels", "include_data", "exclude_data", "timeout_s", "floating_addresses", "address_claim"),
-        *("code", "group", "is_confined", "approved_volumes"),
+        *("code", "group", "is_confined", "approved_volumes", "is_isolated"),
     }
 )
 """Service fields that do not affect the container itself, such as placement, replica counts and update policy."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
+from typing import TYPE_CHECKING
 
 from gary.model.image_pins import Pin
 from gary.spec.backups import Backup, BackupMethod, Restore
@@ -12,6 +13,9 @@ from gary.spec.files import File, Payload
 from gary.spec.limits import RESILIENCE_DEFAULT
 from gary.spec.replication import Replicate
 from gary.spec.schedules import UTC_ZONE, TimeZone
+
+if TYPE_CHECKING:
+    from gary.spec.drills import Drill
 
 Unread = tuple[tuple[str, bytes], ...]
 """Entries from a newer Gary version that this version cannot read, as sorted pairs of key and packed value.
@@ -369,6 +373,7 @@ class Service(Derivable):
     - ``code``: the targets of the writable relative bind mounts that get the user's edits even after a write.
     - ``is_confined``: a key with the role ``deploy`` chose the mounts or ports, so every host treats the service as if
       it declined all host access. ``approved_volumes`` are exempt, because an admin has deployed them.
+    - ``is_isolated``: it is part of a drill or a duplicate, and must reach nothing else; see ``gary.spec.isolation``.
     """
 
     name: str
@@ -471,6 +476,7 @@ class Service(Derivable):
     group: str = ""
     is_confined: bool = False
     approved_volumes: tuple[str, ...] = ()
+    is_isolated: bool = False
 
     @property
     def may_configure_network(self) -> bool:
@@ -525,6 +531,8 @@ class Spec(Derivable):
       defaults.
     - ``value``: the value of an external secret; see ``gary.spec.external``.
     - ``restore``: set by ``gary restore``, and dropped by the first deploy after it has finished.
+    - ``copy_of``: the original of a duplicate. It stays when a deploy has ended the isolation.
+    - ``drill``: set by the agent in every spec of a drill's instance.
     """
 
     name: str
@@ -536,6 +544,8 @@ class Spec(Derivable):
     new_directories: tuple[NewDirectory, ...] = ()
     backup: Backup | None = None
     restore: Restore | None = None
+    copy_of: str = ""
+    drill: Drill | None = None
 
     @property
     def is_network(self) -> bool:

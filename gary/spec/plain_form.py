@@ -14,6 +14,7 @@ import msgpack
 from gary.model.image_pins import Origin, Pin, Variant
 from gary.spec import external, limits
 from gary.spec.backups import Backup, BackupMethod, BackupPart, PartKind, Restore, Retention
+from gary.spec.drills import Drill
 from gary.spec.files import File, FileKind, Payload
 from gary.spec.model import (
     Alias,
@@ -111,6 +112,7 @@ _REQUIRED: Final[Mapping[type, frozenset[str]]] = {
     Backup: frozenset({"repository", "secret"}),
     BackupPart: frozenset({"kind", "name", "slots"}),
     Restore: frozenset({"id", "backup"}),
+    Drill: frozenset({"original", "node", "token", "instance"}),
     TimeZone: frozenset({"name", "offsets"}),
 }
 _PROTOTYPES: Final[Mapping[type, Any]] = {
@@ -139,6 +141,7 @@ _PROTOTYPES: Final[Mapping[type, Any]] = {
     Replicate: Replicate(),
     Restore: Restore("", ""),
     Retention: Retention(),
+    Drill: Drill("", "", "", ""),
     TimeZone: UTC_ZONE,
 }
 

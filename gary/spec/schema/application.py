@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping
 from typing import Any
 
 from gary.spec import external, limits
+from gary.spec.drills import Drill
 from gary.spec.model import (
     Network,
     NewDirectory,
@@ -24,6 +26,7 @@ from gary.spec.readers import (
     join,
     list_of,
     map_of,
+    matching,
     set_of,
 )
 from gary.spec.schema.backups import BACKUP, RESTORE
@@ -85,6 +88,14 @@ def _document_name(value: object, path: str) -> str:
 _NEW_DIRECTORY = instance_of(
     NewDirectory, Record({"path": NON_EMPTY, "may_create": flag, "nodes": list_of(NON_EMPTY)}, required=("path",))
 )
+_HEX = matching(re.compile(r"[0-9a-f]+"), "hexadecimal digits")
+_DRILL = instance_of(
+    Drill,
+    Record(
+        {"original": NAME, "node": NON_EMPTY, "token": _HEX, "instance": _HEX, "is_kept": flag},
+        required=("original", "node", "token", "instance"),
+    ),
+)
 _SPEC = Record(
     {
         "name": _document_name,
@@ -95,6 +106,8 @@ _SPEC = Record(
         "new_directories": list_of(_NEW_DIRECTORY),
         "backup": BACKUP,
         "restore": RESTORE,
+        "copy_of": NAME,
+        "drill": _DRILL,
     },
     required=("name", "services"),
 )

@@ -93,5 +93,8 @@ def part_from_json(value: object, path: str = "part") -> BackupPart:
 _BACKUP_ID = matching(limits.BACKUP_ID, "8 hexadecimal digits")
 RESTORE = instance_of(
     Restore,
-    Record({"id": _BACKUP_ID, "backup": _BACKUP_ID, "parts": list_of(part_from_json)}, required=("id", "backup")),
+    Record(
+        {"id": _BACKUP_ID, "backup": _BACKUP_ID, "parts": list_of(part_from_json), "source": BACKUP},
+        required=("id", "backup"),
+    ),
 )

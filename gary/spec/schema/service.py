@@ -346,6 +346,7 @@ SERVICE = Record(
         "address_claim": NAME,
         "group": NAME,
         "is_confined": flag,
+        "is_isolated": flag,
         "approved_volumes": set_of(WORD),
     }
 )

@@ -23,7 +23,9 @@ def _roles(deploy: str, admin: str = "") -> Mapping[str, Role]:
 
 
 FIELD_ROLES: Final[Mapping[type, Mapping[str, Role]]] = {
-    model.Spec: _roles("name services resilience networks value new_directories", admin="unread backup restore"),
+    model.Spec: _roles(
+        "name services resilience networks value new_directories", admin="unread backup restore copy_of drill"
+    ),
     model.Service: _roles(
         """name image pin edition pull_policy platform command entrypoint environment labels service_labels user
         working_dir group_add init tty stdin_open read_only post_start pre_stop files mounts code shm_size_bytes
@@ -31,7 +33,7 @@ FIELD_ROLES: Final[Mapping[type, Mapping[str, Role]]] = {
         pid_mode ipc_mode uts_mode userns_mode cgroup_mode
         healthcheck healthcheck_defaults restart stop_grace_period_s stop_signal depends_on replaced_with
         mode replicas constraints spread replicas_per_node_max update update_parallelism rollback rollback_parallelism
-        is_job schedule timezone timeout_s
+        is_job schedule timezone timeout_s is_isolated
         network_mode network_of networks aliases links addresses endpoint_mode ports expose ingress entries hostname
         domainname extra_hosts dns dns_search dns_options mac_address routing_labels
         partition replicate group share_data same_everywhere include_data exclude_data is_confined approved_volumes""",

@@ -6,6 +6,7 @@ from dataclasses import dataclass, fields, is_dataclass
 from gary.core.commands.access.field_roles import FIELD_ROLES, SETTING_ROLES, admin_values
 from gary.model.roles import Role
 from gary.spec import Hook, Service, Spec
+from gary.spec.drills import Drill
 from gary.spec.engine_settings import SETTINGS
 
 
@@ -17,7 +18,8 @@ def test_each_field_that_a_deployer_can_reach_declares_a_role():
     reached = [Spec]
     for kind in reached:
         assert set(FIELD_ROLES.get(kind, ())) == {field.name for field in fields(kind)}, kind
-        hints = (hint for name, hint in typing.get_type_hints(kind).items() if FIELD_ROLES[kind][name] is Role.DEPLOY)
+        types = typing.get_type_hints(kind, localns={"Drill": Drill})
+        hints = (hint for name, hint in types.items() if FIELD_ROLES[kind][name] is Role.DEPLOY)
         reached += {found for hint in hints for found in classes_in(hint)} - set(reached)
     assert (set(reached), set(SETTING_ROLES)) == (set(FIELD_ROLES), set(SETTINGS))
 

@@ -25,7 +25,7 @@ RESET = {
     *("ports", "expose", "ingress", "entries", "addresses", "dns", "routing_labels", "floating_addresses"),
     *("address_claim", "schedule", "timezone", "replicate", "group", "same_everywhere", "exclude_data", "mode"),
     *("spread", "replicas_per_node_max", "runtime", "privileged", "devices", "device_requests", "device_cgroup_rules"),
-    *("code", "unread", "is_confined", "approved_volumes"),
+    *("code", "unread", "is_confined", "approved_volumes", "is_isolated"),
 }
 
 
