@@ -7,6 +7,7 @@ host. That needs all its sites to be in its own file, so the file is refused if 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Final, NamedTuple
 
 from gary.compose.docker_socket import has_second_way, is_of_other_engine, with_cluster_socket
@@ -15,7 +16,6 @@ from gary.compose.proxy_programs import Proxy, as_proxy, with_local_endpoint
 from gary.compose.secrets_and_configs import Declarations
 from gary.compose.tree import Entry, Text, under
 from gary.spec import DEFAULT_NETWORK, Mode, Network, RuntimeName, Service
-from gary.spec.engine_proxies import with_local_sites
 from gary.spec.routing_labels import routing_labels
 
 _KEEP_ENGINE: Final = "add 'x-gary: {docker_socket: engine}', and give it and its sites a constraint for the same node"
@@ -73,7 +73,8 @@ def _served(
             reason = f"the proxy would see only the sites on its own node, because {obstacle.cause}"
             problems.add_conflict(entry.place, reason, f"{obstacle.fix}; or {_KEEP_ENGINE}")
     relays = [each for each in proxy.relays if each in others]
-    return service if service.mode is Mode.GLOBAL else with_local_sites(service, (s.name for s in (*sites, *relays)))
+    local_sites = tuple(sorted({each.name for each in (*sites, *relays)}))
+    return service if service.mode is Mode.GLOBAL else replace(service, local_sites=local_sites)
 
 
 def _obstacle(service: Service, proxy: Proxy, services: Sequence[Service], entry: Entry) -> _Obstacle | None:

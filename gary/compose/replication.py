@@ -14,7 +14,7 @@ from gary.spec import Condition, Mode, Partition, Replicate, RuntimeName, Servic
 from gary.spec.caches import as_cache, is_cache, leaves_anonymous_data
 from gary.spec.host_data import is_anonymous, memory_volumes
 from gary.spec.limits import COPIES_MAX, SECONDS_MAX, SNAPSHOT_INTERVAL_MIN_S
-from gary.spec.replication_defaults import with_defaults
+from gary.spec.model import DataDefaults
 from gary.spec.ties import groups_of, required_ties, sharing, without_optional_ties
 
 _INTERVALS_OF_LOSS: Final = 3
@@ -61,13 +61,13 @@ def with_replication(
             and (top_replicate or (name in replicates and any(replicates.values())))
         ):
             mode = partitions.get(name) or top_partition or Partition.HOLD
-            service = with_defaults(service, replicates.get(name, top_replicate), mode)
+            service = replace(service, data_defaults=DataDefaults(replicates.get(name, top_replicate), mode))
         elif replicate is None and _is_container(service) and name not in caches:
             # Its image may declare a volume, which must then be replicated with the services that it is tied to.
             others = sorted(tied.get(name, frozenset()).difference(by_data.get(name, ())))
             if first := next((other for other in others if replicates.get(other)), ""):
                 mode = partitions.get(first) or top_partition or Partition.HOLD
-                service = with_defaults(service, replicates[first], mode)
+                service = replace(service, data_defaults=DataDefaults(replicates[first], mode))
         service = replace(service, replicate=replicate, partition=partitions.get(name, partition))
         is_unmarked_cache = name in caches and memory_volumes(service) and leaves_anonymous_data(service)
         return as_cache(service) if is_unmarked_cache else service

@@ -41,7 +41,6 @@ from gary.compose.swarm_spellings import normalized_deploy
 from gary.compose.tree import Entry, Items, Node, Table, Text
 from gary.model.identity import normalized_name
 from gary.spec import templates
-from gary.spec.at_most_once import as_at_most_once
 from gary.spec.floating_addresses import checked_address
 from gary.spec.host_data import is_network_volume, source_of, sources
 from gary.spec.limits import COUNT_MAX, NAME, REPLICAS_MAX
@@ -64,7 +63,6 @@ from gary.spec.model import (
     Service,
     Update,
 )
-from gary.spec.stops import as_unless_stopped
 from gary.text.text_files import is_missing
 
 Entries = Mapping[str, Entry]
@@ -147,9 +145,9 @@ def read_service(name: str, entry: Entry, service_context: ServiceContext) -> Se
     if (service.is_job or service.schedule) and service.restart.condition is RestartCondition.ANY:  # as in Swarm
         service = replace(service, restart=replace(service.restart, condition=RestartCondition.ON_FAILURE))
     if service.restart.condition is RestartCondition.ANY and _says_unless_stopped(entries, deploy):
-        service = as_unless_stopped(service)
+        service = replace(service, is_unless_stopped=True)
     if service.schedule and "partition" in gary and _is_text(gary["partition"].value, Partition.HOLD):
-        service = as_at_most_once(service)
+        service = replace(service, is_at_most_once=True)
     _check_mac_address(service, entries, problems)
     check_network(service, entries, deploy, problems)
     check_runtime(service, entry.place, entries, problems)

@@ -15,7 +15,6 @@ from collections.abc import Container
 from dataclasses import replace
 from typing import Final
 
-from gary.spec.caches import LABEL as CACHE_LABEL
 from gary.spec.host_data import has_home, is_among_system_files, is_within
 from gary.spec.model import Mode, Mount, Partition, Service, Spec
 from gary.spec.replication_faults import replicated_groups
@@ -78,7 +77,7 @@ def _with_host_directories(spec: Spec) -> Spec:
         mounts = _mounts(service)
         if service.name in replicated or service.mode is Mode.GLOBAL:
             return _with_own(service, mounts)
-        if CACHE_LABEL not in service.service_labels and not all(mount.read_only for mount in mounts):
+        if not service.is_heal_explicit and not all(mount.read_only for mount in mounts):
             service = replace(service, partition=Partition.HOLD)
         return _with_own(service, [mount for mount in mounts if _could_move_containers(spec, service, mount)])
 

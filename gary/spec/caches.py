@@ -1,24 +1,17 @@
-"""Record that a file says ``partition: heal`` for a service that has at most anonymous volumes.
-
-That is the default for such a service, so ``Service.partition`` cannot tell. A service label does, which older agents
-store and ignore.
-"""
+"""Tell a service whose file lets it lose its data from one that has ``partition: heal`` only by default."""
 
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import Final
 
 from gary.spec.host_data import sources
 from gary.spec.model import Mode, Partition, Service
-
-LABEL: Final = ("gary.partition", Partition.HEAL.value)
 
 
 def has_only_anonymous_data(service: Service) -> bool:
     """Whether anonymous volumes, if the service has any, are its only data, and neither replicated nor a cache."""
     is_plain = service.mode is Mode.REPLICATED and service.replicate is None and not sources(service)
-    return is_plain and LABEL not in service.service_labels
+    return is_plain and not service.is_heal_explicit
 
 
 def leaves_anonymous_data(service: Service) -> bool:
@@ -33,4 +26,4 @@ def is_cache(service: Service) -> bool:
 
 
 def as_cache(service: Service) -> Service:
-    return replace(service, service_labels=tuple(sorted(dict((*service.service_labels, LABEL)).items())))
+    return replace(service, is_heal_explicit=True)

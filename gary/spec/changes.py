@@ -32,10 +32,10 @@ from gary.spec.model import (
     Ulimit,
 )
 from gary.spec.replication_faults import replica_count_faults
-from gary.spec.repositories import lender_of
+from gary.spec.repositories import COPY_OF, lender_of
 from gary.spec.restarts import is_restart
 from gary.spec.schedules import TimeZone
-from gary.spec.stops import as_started, is_stopped, is_unless_stopped, shown_labels, start_clock
+from gary.spec.stops import as_started, is_stopped
 
 
 class Action(StrEnum):
@@ -131,7 +131,7 @@ def _change(name: str, old: Service | None, new: Service | None, isolating: Cont
     if old.partition is not new.partition:
         before["partition"], after["partition"] = _partition(old), _partition(new)
     differing, detail = _differences(before, after, isolating)
-    if not differing and start_clock(new) > start_clock(old):
+    if not differing and new.start_clock > old.start_clock:
         return Change(name, Action.UPDATE, "start")
     return Change(name, _action(old, new, differing), detail)
 
@@ -157,10 +157,12 @@ def _entries(value: Spec | Service) -> dict[str, Any]:
         "is_isolated",
         "copy_of",
         "drill",
+        "restart_mark",
+        "start_clock",
     )
     read = {field.name: getattr(value, field.name) for field in fields(value) if field.name not in excluded}
     if isinstance(value, Service):
-        read |= {"service_labels": shown_labels(value), "unless_stopped": is_unless_stopped(value)}
+        read |= {"service_labels": tuple(label for label in value.service_labels if label[0] != COPY_OF)}
     return read | dict(value.unread)
 
 
@@ -201,7 +203,10 @@ _TITLES: Final[Mapping[str, str]] = {
     "working_dir": "working directory",
     "healthcheck": "health check",
     "restart": "restart policy",
-    "unless_stopped": "restart unless-stopped",
+    "is_unless_stopped": "restart unless-stopped",
+    "is_heal_explicit": "may start without its data",
+    "is_at_most_once": "runs at most once",
+    "local_sites": "sites on the proxy's host",
     "timeout_s": "timeout (s)",
     "floating_addresses": "address",
     "address_claim": "claim command",

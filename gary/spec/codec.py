@@ -26,7 +26,6 @@ from gary.spec.model import (
 )
 from gary.spec.networks import network_faults
 from gary.spec.plain_form import canonical_bytes, pack, plain_spec, plain_value, unpacked
-from gary.spec.replication_defaults import defaults_of
 from gary.spec.replication_faults import replication_faults
 from gary.spec.schedule_faults import schedule_faults
 from gary.spec.schema.application import Take, keep_unknown, read_spec
@@ -108,7 +107,6 @@ def from_json(value: object) -> Spec:
         raise SpecError("services", "the spec must have at least one service")
     for service in spec.services:
         path = f"services.{service.name}"
-        defaults_of(service)
         if service.runtime is not RuntimeName.PROCESS and not service.image:
             raise SpecError(path, f"the service needs an image, because its runtime is {service.runtime}")
         if service.runtime is not RuntimeName.DOCKER and not (service.command or service.entrypoint):

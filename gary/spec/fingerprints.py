@@ -22,6 +22,8 @@ NOT_IN_CONTAINER: Final = frozenset(
         *("entries", "addresses", "service_labels", "depends_on", "backup", "replicate", "timezone"),
         *("update", "rollback", "rollback_parallelism", "is_job", "spread", "pull_policy", "healthcheck_defaults"),
         *("routing_labels", "include_data", "exclude_data", "timeout_s", "floating_addresses", "address_claim"),
+        *("stopped", "restart_mark", "start_clock", "is_unless_stopped", "is_heal_explicit", "is_at_most_once"),
+        *("colocate", "local_sites", "data_defaults", "hostnames", "is_done"),
         *("code", "group", "is_confined", "approved_volumes", "is_isolated"),
     }
 )

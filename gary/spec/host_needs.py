@@ -11,7 +11,6 @@ from gary.spec.host_data import host_path_of
 from gary.spec.limits import CREATE_HOST_PATH
 from gary.spec.model import Mode, Port, RuntimeName, Service
 from gary.spec.stops import as_started
-from gary.spec.ties import LABEL as ALONE_LABEL
 from gary.spec.ties import name_of_host
 
 DOCKER_BRIDGE: Final = "172.17.0.1"
@@ -98,7 +97,7 @@ def reaches_loopback(service: Service) -> bool:
 
 def _can_stay(service: Service) -> bool:
     """A service that has to follow an address cannot also stay with a program on its host."""
-    if ALONE_LABEL in service.service_labels:
+    if not service.colocate:
         return False
     follows = service.floating_addresses or any(need.name != DOCKER_BRIDGE for need in address_needs(service))
     return _is_server(started := as_started(service)) and started.replicas <= 1 and not follows

@@ -326,6 +326,22 @@ class Dependency:
 
 
 @dataclass(frozen=True, slots=True)
+class Stopped:
+    """The mode and the replica count with which a stopped service starts again."""
+
+    mode: Mode = Mode.REPLICATED
+    replicas: int = 1
+
+
+@dataclass(frozen=True, slots=True)
+class DataDefaults:
+    """The settings that a service gets if the agent finds that it has data. Without ``replicate``, it is not copied."""
+
+    replicate: Replicate | None = None
+    partition: Partition = Partition.HEAL
+
+
+@dataclass(frozen=True, slots=True)
 class Service(Derivable):
     """One service of an application. Lists are sorted, unless their order matters (command, mounts).
 
@@ -374,6 +390,21 @@ class Service(Derivable):
     - ``is_confined``: a key with the role ``deploy`` chose the mounts or ports, so every host treats the service as if
       it declined all host access. ``approved_volumes`` are exempt, because an admin has deployed them.
     - ``is_isolated``: it is part of a drill or a duplicate, and must reach nothing else; see ``gary.spec.isolation``.
+    - ``stopped``: set by ``gary stop``, which also sets ``replicas`` to 0.
+    - ``restart_mark``: a new value restarts the containers that exist.
+    - ``start_clock``: the clock of the last generation whose stops by hand ``gary start`` has ended, or -1.
+    - ``is_unless_stopped``: the file says ``restart: unless-stopped``.
+    - ``is_heal_explicit``: the file says ``partition: heal`` for a service that has at most anonymous volumes.
+    - ``is_at_most_once``: the file says ``partition: hold`` for this scheduled job, so none of its runs is repeated. A
+      job with data gets ``hold`` by default too, but must not lose a run to a reboot or a backup.
+    - ``colocate``: False removes the service's optional ties.
+    - ``local_sites``: the sites, and a socket proxy, that this reverse proxy finds through the engine of its own host.
+
+    The agent takes these fields out of a request before it stores the spec:
+
+    - ``data_defaults``: the top-level ``x-gary.replicate``, for a service whose Compose keys show no data.
+    - ``hostnames``: pairs of a replica's index and the hostname under which its data was written.
+    - ``is_done``: the results of this job are in the restored data, so it does not run again.
     """
 
     name: str
@@ -477,6 +508,17 @@ class Service(Derivable):
     is_confined: bool = False
     approved_volumes: tuple[str, ...] = ()
     is_isolated: bool = False
+    stopped: Stopped | None = None
+    restart_mark: str = ""
+    start_clock: int = -1
+    is_unless_stopped: bool = False
+    is_heal_explicit: bool = False
+    is_at_most_once: bool = False
+    colocate: bool = True
+    local_sites: tuple[str, ...] = ()
+    data_defaults: DataDefaults | None = None
+    hostnames: tuple[tuple[str, str], ...] = ()
+    is_done: bool = False
 
     @property
     def may_configure_network(self) -> bool:

@@ -88,15 +88,13 @@ def _with_carried_pin(earlier: Sequence[Spec], service: Service) -> Service:
 
 
 def without_pins_and_restarts(service: Service) -> Service:
-    """Return the service as its Compose file defines it, without image pins and restart labels.
+    """Return the service as its Compose file defines it, without image pins and restart marks.
 
     Services that depend on it with ``restart: true`` refer to it by the fingerprint of this form.
     """
-    labels, of_service = (
-        tuple(label for label in each if label[0] != LABEL) for each in (service.labels, service.service_labels)
-    )
+    labels = tuple(label for label in service.labels if label[0] != LABEL)
     followed = tuple(_without_editions(service.replaced_with))
-    return replace(service, labels=labels, service_labels=of_service, pin=None, edition="", replaced_with=followed)
+    return replace(service, labels=labels, restart_mark="", pin=None, edition="", replaced_with=followed)
 
 
 def _without_editions(replaced_with: Sequence[str]) -> list[str]:

@@ -19,6 +19,7 @@ from gary.spec.files import File, FileKind, Payload
 from gary.spec.model import (
     Alias,
     Constraint,
+    DataDefaults,
     Dependency,
     Device,
     DeviceRequest,
@@ -34,6 +35,7 @@ from gary.spec.model import (
     Service,
     Spec,
     SpecError,
+    Stopped,
     Ulimit,
     Unread,
     Update,
@@ -92,7 +94,7 @@ def plain_service(service: Service) -> dict[str, Any]:
 
 
 _MAPS: Final = frozenset(
-    {"environment", "labels", "links", "addresses", "log_options", "service_labels", "sysctls", "options"}
+    {"environment", "labels", "links", "addresses", "log_options", "service_labels", "sysctls", "options", "hostnames"}
 )
 """Fields that hold pairs of name and value."""
 _REQUIRED: Final[Mapping[type, frozenset[str]]] = {
@@ -130,6 +132,8 @@ _PROTOTYPES: Final[Mapping[type, Any]] = {
     Resources: Resources(),
     Update: Update(),
     Hook: Hook(()),
+    Stopped: Stopped(),
+    DataDefaults: DataDefaults(),
     Pin: Pin(Origin.LOCAL, ()),
     Variant: Variant(""),
     File: File(FileKind.SECRET, "", ""),

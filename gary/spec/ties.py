@@ -4,8 +4,7 @@ On one host, services can reach each other through files, the host's ports and i
 ``Tie``, and ties are transitive. A global service is on every host, so it ties nothing.
 
 Lasting data, a network namespace, a floating address and a replicated group always tie. The other ties are *optional*:
-the file shows only that the services could use them, and a service with ``colocate: false`` has none. Gary 0.17 does
-not know them; see ``older_specs``.
+the file shows only that the services could use them, and a service with ``colocate: false`` has none.
 """
 
 from __future__ import annotations
@@ -15,16 +14,12 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from gary.spec.engine_proxies import local_sites
 from gary.spec.floating_addresses import ip_of, placed_together
 from gary.spec.hooks import owner_of
 from gary.spec.host_data import group_name, shown_source, users_of_data
 from gary.spec.local_paths import shared_paths
 from gary.spec.model import Mode, Port, RuntimeName, Service, Spec
 from gary.spec.stops import as_started
-
-LABEL: Final = ("gary.colocate", "false")
-"""The service label that stores ``x-gary.colocate: false``."""
 
 _EVERY_ADDRESS: Final = ("", "0.0.0.0", "::")
 _GATEWAYS: Final = ("host-gateway", "172.17.0.1")
@@ -75,7 +70,7 @@ def reasons_between(found: Sequence[Tie], names: Collection[str]) -> list[str]:
 
 
 def without_optional_ties(service: Service) -> Service:
-    return replace(service, service_labels=tuple(sorted(dict((*service.service_labels, LABEL)).items())))
+    return replace(service, colocate=False)
 
 
 def required_ties(spec: Spec) -> Iterator[Tie]:
@@ -109,7 +104,7 @@ def optional_ties(spec: Spec) -> Iterator[Tie]:
 def colocated(spec: Spec) -> list[Service]:
     """Return the services that can have optional ties. The command that claims an address runs on any host."""
     claims = {service.address_claim for service in spec.services}
-    services = (each for each in spec.services if each.name not in claims and LABEL not in each.service_labels)
+    services = (each for each in spec.services if each.name not in claims and each.colocate)
     return [service for service in services if as_started(service).mode is Mode.REPLICATED]
 
 
@@ -184,7 +179,7 @@ def _by_namespaces(services: Sequence[Service]) -> Iterator[Tie]:
 
 def _by_engine(services: Sequence[Service]) -> Iterator[Tie]:
     for proxy in services:
-        if (listed := local_sites(proxy)) and (sites := {each.name for each in services if each.name in listed}):
+        if proxy.local_sites and (sites := {each.name for each in services if each.name in proxy.local_sites}):
             reason = f"{proxy.name} finds {_listed(sites)} through the Docker socket of its host"
             yield _tie({proxy.name, *sites}, reason)
 

@@ -9,7 +9,6 @@ from typing import Final
 from gary.spec import File, FileKind, Hook, Mount, MountType, Payload, Service, Spec
 from gary.spec.external import secret
 from gary.spec.host_data import TREE, has_initial_contents, host_path_of, is_within
-from gary.spec.replication_defaults import LABEL
 from gary.spec.revisions import revised
 from gary.transfer.base import Blob
 
@@ -117,7 +116,7 @@ def _without_values(service: Service) -> Service:
         entrypoint=service.entrypoint and (_WORD,),
         environment=_keys_of(service.environment),
         labels=_keys_of(service.labels),
-        service_labels=_keys_of(service.service_labels, kept=(LABEL,)),
+        service_labels=_keys_of(service.service_labels),
         log_options=_keys_of(service.log_options),
         healthcheck=replace(check, test=(check.test[0], _WORD)) if check and check.test[1:] else check,
         post_start=tuple(Hook((_WORD,)) for _ in service.post_start),

@@ -41,6 +41,8 @@ KEPT: Final = (
     *("healthcheck", "healthcheck_defaults", "restart", "stop_grace_period_s", "stop_signal", "replaced_with"),
     *("update", "update_parallelism", "rollback", "rollback_parallelism", "timeout_s", "share_data"),
     *("aliases", "endpoint_mode", "hostname", "domainname", "extra_hosts", "dns_search", "dns_options", "mac_address"),
+    *("restart_mark", "start_clock", "is_unless_stopped", "is_heal_explicit", "colocate", "local_sites", "hostnames"),
+    *("is_done", "stopped"),
     "docker_socket",  # It only lists the containers in the service's own networks.
 )
 """The fields of a service that stay as they are. ``_obstacle`` rules out the values that give access to the host."""

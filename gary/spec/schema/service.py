@@ -12,10 +12,12 @@ from gary.model.image_pins import Origin, Pin, Variant
 from gary.spec import limits
 from gary.spec.engine_settings import SETTINGS, Kind, Setting
 from gary.spec.floating_addresses import checked_address
+from gary.spec.hostnames import HOSTNAME_LENGTH_MAX
 from gary.spec.model import (
     Alias,
     Condition,
     Constraint,
+    DataDefaults,
     Dependency,
     Device,
     DeviceRequest,
@@ -33,6 +35,7 @@ from gary.spec.model import (
     RestartPolicy,
     RuntimeName,
     SpecError,
+    Stopped,
     Ulimit,
     Update,
 )
@@ -250,6 +253,8 @@ def _setting(setting: Setting) -> Read:
 
 
 _SETTINGS = Record({key: _setting(setting) for key, setting in SETTINGS.items()})
+_REPLICA_INDEX = matching(re.compile(r"[0-9A-Za-z]{1,64}"), "the index of a replica")
+_HOSTNAME = matching(re.compile(rf"(?=.{{1,{HOSTNAME_LENGTH_MAX}}}$)(?:{limits.HOST_NAME.pattern})"), "a hostname")
 SERVICE = Record(
     {
         "image": WORD,
@@ -348,5 +353,16 @@ SERVICE = Record(
         "is_confined": flag,
         "is_isolated": flag,
         "approved_volumes": set_of(WORD),
+        "stopped": instance_of(Stopped, Record({"mode": one_of(Mode), "replicas": integer(0, limits.REPLICAS_MAX)})),
+        "restart_mark": WORD,
+        "start_clock": integer(-1, 2**63 - 1),
+        "is_unless_stopped": flag,
+        "is_heal_explicit": flag,
+        "is_at_most_once": flag,
+        "colocate": flag,
+        "local_sites": set_of(NAME),
+        "data_defaults": instance_of(DataDefaults, Record({"replicate": _replicate, "partition": one_of(Partition)})),
+        "hostnames": pairs(_REPLICA_INDEX, _HOSTNAME),
+        "is_done": flag,
     }
 )

@@ -184,7 +184,7 @@ PLAIN = Service("web", image="nginx", restart=RestartPolicy(RestartCondition.ON_
         ("healthcheck: {test: [NONE], interval: 5s}", {"healthcheck": Healthcheck(("NONE",))}),
         ("healthcheck: {interval: 5s}", {"healthcheck": Healthcheck(interval_s=5.0)}),
         ("restart: no", {"restart": RestartPolicy(RestartCondition.NONE)}),
-        ("restart: unless-stopped", {"restart": RestartPolicy(), "service_labels": (("gary.unless-stopped", "true"),)}),
+        ("restart: unless-stopped", {"restart": RestartPolicy(), "is_unless_stopped": True}),
         ("deploy: {restart_policy: {delay: 5s}}", {"restart": RestartPolicy(RestartCondition.ANY, 5.0)}),
         ("restart: on-failure:3", {"restart": RestartPolicy(RestartCondition.ON_FAILURE, attempts_max=3)}),
         (

@@ -11,7 +11,6 @@ from hypothesis import strategies as st
 from gary.compose import ComposeErrors, load
 from gary.core.host.host_policy import host_use
 from gary.spec import decode, encode
-from gary.spec.engine_proxies import local_sites
 
 PATH = "/var/run/docker.sock"
 SOCKET = {"volumes": [f"{PATH}:{PATH}:ro"]}
@@ -51,7 +50,7 @@ def parse(directory=None, configs=None, **services):
 )
 def test_a_proxy_that_reads_labels_gets_the_cluster_socket_and_no_access_to_its_host(front):
     found = parse(front=front, web=SITE)["front"]
-    assert (found.docker_socket, host_use(found).paths, local_sites(found)) == (PATH, (), ())
+    assert (found.docker_socket, host_use(found).paths, found.local_sites) == (PATH, (), ())
 
 
 @pytest.mark.parametrize(
@@ -67,7 +66,7 @@ def test_a_proxy_that_reads_labels_gets_the_cluster_socket_and_no_access_to_its_
 )
 def test_any_other_program_keeps_the_engines_socket(tool):
     found = parse(front=TRAEFIK, tool=SOCKET | tool)["tool"]
-    assert (found.docker_socket, host_use(found).paths, local_sites(found)) == ("", (PATH,), ())
+    assert (found.docker_socket, host_use(found).paths, found.local_sites) == ("", (PATH,), ())
 
 
 @pytest.mark.parametrize("relay", [{"relay": RELAY | {"container_name": "socket-proxy"}}, {}])
@@ -90,12 +89,12 @@ def test_the_cluster_socket_takes_the_place_of_a_socket_proxy_which_keeps_servin
 def test_a_proxy_for_another_engine_is_left_alone(url):
     command = (f"--providers.docker.endpoint={url}",)
     found = parse(front={"image": "traefik", "command": command}, dind={}, relay=RELAY, web=SITE)["front"]
-    assert (found.docker_socket, found.command, local_sites(found)) == ("", command, ())
+    assert (found.docker_socket, found.command, found.local_sites) == ("", command, ())
 
 
 def test_a_proxy_with_only_a_file_of_routes_needs_no_socket():
     found = parse(front={"image": "traefik", "command": ["--providers.file.directory=/d"], **SHARED}, relay=RELAY)
-    assert (found["front"].docker_socket, local_sites(found["front"])) == ("", ())
+    assert (found["front"].docker_socket, found["front"].local_sites) == ("", ())
 
 
 @pytest.mark.parametrize(
@@ -113,7 +112,7 @@ def test_a_proxy_with_only_a_file_of_routes_needs_no_socket():
 )
 def test_a_proxy_that_keeps_the_engines_socket_keeps_the_sites_of_its_file_on_its_host(front, web, tied):
     found = parse(front=front, web=web, db={})["front"]
-    assert (found.docker_socket, local_sites(found)) == ("", tied)
+    assert (found.docker_socket, found.local_sites) == ("", tied)
 
 
 def test_a_socket_proxy_in_traefiks_own_configuration_stays_on_its_host_with_the_sites(tmp_path):
@@ -127,7 +126,7 @@ def test_a_socket_proxy_in_traefiks_own_configuration_stays_on_its_host_with_the
     ):
         front = {"image": "traefik", **mounts}
         found = parse(tmp_path, {"own": {"content": text}}, front=front, relay=RELAY, web=SITE, db={})
-        assert local_sites(found["front"]) == ("relay", "web")
+        assert found["front"].local_sites == ("relay", "web")
         with pytest.raises(ComposeErrors, match="Set its endpoint to unix:"):
             parse(tmp_path, {"own": {"content": text}}, front=front | SHARED, relay=RELAY)
 

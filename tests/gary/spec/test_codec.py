@@ -56,6 +56,7 @@ from gary.spec import (
     to_json,
 )
 from gary.spec.codec import NOT_IN_CONTAINER
+from gary.spec.model import DataDefaults, Stopped
 
 ALL_OF_0_1 = Service(
     name="web",
@@ -157,7 +158,22 @@ EVERYTHING = replace(
     files=(File(FileKind.SECRET, "key", "/key", 1, 2, 0o400, Payload.of(b"\0\xff"), version="a"),),
 )
 EVERY_FIELD = replace(EVERYTHING, floating_addresses=("192.168.1.50",), address_claim="dns", group="db")
-EVERY_FIELD = replace(EVERY_FIELD, is_confined=True, approved_volumes=("app_data",))
+EVERY_FIELD = replace(
+    EVERY_FIELD,
+    is_confined=True,
+    approved_volumes=("app_data",),
+    stopped=Stopped(Mode.GLOBAL, 2),
+    restart_mark="0a1b",
+    start_clock=7,
+    is_unless_stopped=True,
+    is_heal_explicit=True,
+    is_at_most_once=True,
+    colocate=False,
+    local_sites=("web",),
+    data_defaults=DataDefaults(Replicate(), Partition.HOLD),
+    hostnames=(("1", "rabbit"),),
+    is_done=True,
+)
 """Also has the fields that a job cannot have, so it is not valid."""
 
 names = st.from_regex(r"[a-z0-9][a-z0-9_-]{0,20}", fullmatch=True).filter(lambda name: name != "witness")

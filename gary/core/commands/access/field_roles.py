@@ -33,7 +33,8 @@ FIELD_ROLES: Final[Mapping[type, Mapping[str, Role]]] = {
         pid_mode ipc_mode uts_mode userns_mode cgroup_mode
         healthcheck healthcheck_defaults restart stop_grace_period_s stop_signal depends_on replaced_with
         mode replicas constraints spread replicas_per_node_max update update_parallelism rollback rollback_parallelism
-        is_job schedule timezone timeout_s is_isolated
+        is_job schedule timezone timeout_s is_at_most_once is_done stopped restart_mark start_clock is_unless_stopped
+        is_heal_explicit colocate local_sites data_defaults hostnames is_isolated
         network_mode network_of networks aliases links addresses endpoint_mode ports expose ingress entries hostname
         domainname extra_hosts dns dns_search dns_options mac_address routing_labels
         partition replicate group share_data same_everywhere include_data exclude_data is_confined approved_volumes""",
@@ -48,6 +49,8 @@ FIELD_ROLES: Final[Mapping[type, Mapping[str, Role]]] = {
     model.Network: _roles("name internal external_name key subnet"),
     model.NewDirectory: _roles("path may_create nodes"),
     model.Port: _roles("container protocol host host_ip host_range"),
+    model.Stopped: _roles("mode replicas"),
+    model.DataDefaults: _roles("replicate partition"),
     model.Alias: _roles("name network"),
     model.Healthcheck: _roles("test interval_s timeout_s retries start_period_s start_interval_s"),
     model.Ulimit: _roles("name soft hard"),

@@ -13,7 +13,6 @@ from gary.protocol import operations as ops
 from gary.spec import Spec, SpecError
 from gary.spec.domains import declared_domains
 from gary.spec.drills import drill_of
-from gary.spec.hostnames import stated_hostnames
 
 
 def parse_spec(command: Command, deployment: Deployment | None = None) -> Spec:
@@ -23,7 +22,6 @@ def parse_spec(command: Command, deployment: Deployment | None = None) -> Spec:
     """
     try:
         spec = specs.from_json(command["spec"])
-        stated_hostnames(spec)
     except SpecError as error:
         message = f"invalid spec: {error}"
         raise CommandError(

@@ -31,9 +31,10 @@ from gary.core.deployments.status.problems import Naming, is_completed_and_unass
 from gary.core.deployments.volumes.data_places import data_names, services_with_anonymous_data, stored_data
 from gary.core.deployments.volumes.home_nodes import home_of
 from gary.model.identity import Generation, NodeId, service_of
-from gary.spec import Pin, caches
+from gary.spec import Pin
 from gary.spec.external import external_files
-from gary.spec.stops import as_started, is_stopped, shown_labels
+from gary.spec.repositories import COPY_OF
+from gary.spec.stops import is_stopped
 
 if TYPE_CHECKING:
     from gary.protocol.replies.reports import ReportReply
@@ -99,7 +100,7 @@ def status(
                 "image": service.image,
                 "pin": None if service.pin is None else _pin(service.pin),
                 "runtime": service.runtime.value,
-                "labels": dict(each for each in shown_labels(as_started(service)) if each != caches.LABEL),
+                "labels": dict(each for each in service.service_labels if each[0] != COPY_OF),
                 "stopped": is_stopped(service),
                 "is_claim": service.name in claims,
                 "containers": containers[service.name],

@@ -28,7 +28,6 @@ from gary.model.reasons import STOPPED_BY_HAND, ReasonCode
 from gary.runtime.base import Container, ContainerState
 from gary.spec import RestartCondition, Service, fingerprint
 from gary.spec.restarts import is_restarted_since
-from gary.spec.stops import is_unless_stopped, start_clock
 
 RESTART_S = 3.0
 """A stop becomes a problem after this long, because ``docker restart`` begins with one too."""
@@ -108,13 +107,13 @@ class ManualStops:
         return self._operations.was_stopped(container)
 
     def _must_start(self, promise: Promise, service: Service, stop: _Stop) -> bool:
-        starts_at_boot = service.restart.condition is not RestartCondition.NONE and not is_unless_stopped(service)
+        starts_at_boot = service.restart.condition is not RestartCondition.NONE and not service.is_unless_stopped
         return (
             (starts_at_boot and promise.boot_epoch < self._node.advertising.host_epoch)
             or stop.service is None
             or fingerprint(stop.service) != fingerprint(service)
             or is_restarted_since(stop.service, service)
-            or stop.generation.clock <= start_clock(service)
+            or stop.generation.clock <= service.start_clock
         )
 
     def outlasts(self, state: State, promise: Promise, reason: str, stopped_for_now: Mapping[Slot, str]) -> bool:

@@ -19,7 +19,7 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.adjustment_records import Adjustment
 from gary.core.deployments.generations.generation_clocks import WHOLE_SPECS, is_same_version
 from gary.model.identity import Generation
-from gary.spec import Service, Spec, SpecError, stops
+from gary.spec import Service, Spec, SpecError, restarts, stops
 from gary.spec.changes import scaled
 from gary.spec.replica_data import divided_data_faults
 
@@ -28,8 +28,7 @@ MERGE: Final = "merge"
 _REPLICAS, _GROUP, _STOPPED, _PAUSED = "replicas", "group", "stopped", "paused"
 _NAMED: Final = {"scale": (_REPLICAS, _STOPPED), "stop": (_STOPPED,), "start": (_STOPPED,)}
 """What a command sets in the services that it names. Other nodes may have another value, even if this one has not."""
-_LABEL_FIELDS: Final = ("labels", "service_labels")
-"""Each of Gary's own labels is a setting too, named ``FIELD:LABEL``."""
+_RESTART_MARK, _RECREATE_MARK, _START_CLOCK = "restart_mark", "recreate_mark", "start_clock"
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,8 +59,8 @@ def _settings(spec: Spec) -> dict[tuple[str, str], str]:
     for service in spec.services:
         started = stops.as_started(service)
         own = {_REPLICAS: str(started.replicas), _GROUP: service.group, _STOPPED: "true" * stops.is_stopped(service)}
-        for field in _LABEL_FIELDS:
-            own |= {f"{field}:{label}": value for label, value in getattr(started, field) if label.startswith("gary.")}
+        own[_RESTART_MARK], own[_RECREATE_MARK] = service.restart_mark, dict(service.labels).get(restarts.LABEL, "")
+        own[_START_CLOCK] = "" if service.start_clock < 0 else str(service.start_clock)
         found |= {(service.name, setting): value for setting, value in own.items()}
     return found
 
@@ -126,14 +125,9 @@ def _adjusted(spec: Spec, command: Iterable[Adjustment]) -> Spec:
 
 
 def _started_with(service: Service, settings: Mapping[tuple[str, str], str]) -> Service:
-    service = replace(stops.as_started(service), group=settings[service.name, _GROUP])
-    labels = {field: dict(getattr(service, field)) for field in _LABEL_FIELDS}
-    for (name, setting), value in settings.items():
-        field, _, label = setting.partition(":")
-        if name == service.name and field in labels:
-            labels[field][label] = value
-    own, of_service = (tuple(sorted(each.items())) for each in labels.values())
-    return replace(service, labels=own, service_labels=of_service)
+    name, clock = service.name, settings[service.name, _START_CLOCK]
+    service = restarts.marked(stops.as_started(service), settings[name, _RECREATE_MARK], settings[name, _RESTART_MARK])
+    return replace(service, group=settings[name, _GROUP], start_clock=int(clock) if clock.isdecimal() else -1)
 
 
 def _with_missed_backup_settings(state: State, ancestors: Sequence[Generation], spec: Spec) -> Spec:

@@ -20,7 +20,6 @@ from gary.core.deployments.volumes.data_places import is_abandoned
 from gary.core.deployments.volumes.home_nodes import reserved_for, uses_data
 from gary.model.identity import NodeId, Slot
 from gary.spec import Mode, Partition, Service
-from gary.spec.at_most_once import is_at_most_once
 
 WAIT_S: Final = 900.0
 _PREFIX_LENGTH: Final = 8
@@ -36,7 +35,7 @@ class Doubt:
 
 def has_last_host(service: Service) -> bool:
     """Whether the rule applies. The slot of any other job has one node: its own, its data's home, or the lease's."""
-    return service.mode is Mode.REPLICATED and (service.partition is Partition.HEAL or is_at_most_once(service))
+    return service.mode is Mode.REPLICATED and (service.partition is Partition.HEAL or service.is_at_most_once)
 
 
 def last_record(state: State, slot: Slot) -> RunRecord | None:
@@ -64,7 +63,7 @@ def doubt(state: State, view: ClusterView, slot: Slot, is_reached: Callable[[Nod
     service, last = state.service(slot), last_record(state, slot)
     if service is None or not has_last_host(service):
         return None
-    is_once = is_at_most_once(service)
+    is_once = service.is_at_most_once
     if is_once and uses_data(state, slot):
         return None  # Only the home of that data can run it.
     if is_once and (rivals := sorted(node for node in reserved_for(state, view, slot) if node not in view.alive)):

@@ -1,6 +1,6 @@
 """Decide which jobs a restore or a drill does not repeat, because their results are in the restored data. No IO.
 
-The jobs travel to the new generation as a service label, which is removed before the spec is stored. They become that
+The jobs travel to the new generation with ``is_done``, which is cleared before the spec is stored. They become that
 generation's ``done_jobs``.
 """
 
@@ -8,15 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterable
 from dataclasses import replace
-from typing import Final
 
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.jobs.done_jobs import jobs_not_to_repeat
 from gary.model.identity import Slot, service_of
 from gary.spec import BackupPart, Mode, MountType, Service, Spec, sources
-from gary.spec.stops import with_label
-
-_LABEL: Final = ("gary.done", "true")
 
 
 def completed_jobs(state: State) -> tuple[str, ...]:
@@ -34,7 +30,7 @@ def with_done_jobs(spec: Spec, completed: Container[str], parts: Iterable[Backup
     """Mark those of the ``completed`` jobs whose results come back with ``parts``."""
     restored = {service_of(slot) for part in parts for slot in part.slots}
     services = (
-        with_label(each, *_LABEL) if each.name in completed and _is_restored(spec, each, restored) else each
+        replace(each, is_done=True) if each.name in completed and _is_restored(spec, each, restored) else each
         for each in spec.services
     )
     return replace(spec, services=tuple(services))
@@ -42,11 +38,8 @@ def with_done_jobs(spec: Spec, completed: Container[str], parts: Iterable[Backup
 
 def split_done_jobs(spec: Spec) -> tuple[Spec, tuple[str, ...]]:
     """Return ``spec`` without the marks of ``with_done_jobs``, and the marked jobs."""
-    done = tuple(each.name for each in spec.services if _LABEL in each.service_labels)
-    services = (
-        replace(each, service_labels=tuple(label for label in each.service_labels if label != _LABEL))
-        for each in spec.services
-    )
+    done = tuple(each.name for each in spec.services if each.is_done)
+    services = (replace(each, is_done=False) for each in spec.services)
     return replace(spec, services=tuple(services)), done
 
 

@@ -19,7 +19,6 @@ from gary.core.deployments.scheduling.assignment import live_promises
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.model.identity import NodeId, Slot, index_of, service_of
 from gary.spec import Mode, Service, Spec
-from gary.spec.at_most_once import is_at_most_once
 from gary.spec.schedules import CATCH_UP_S, due_time_s, next_time_s
 
 OVERDUE_S_MIN = 60.0
@@ -145,7 +144,7 @@ def due_at_s(state: State, view: ClusterView, record: RunRecord, now_s: float, w
     due_s = due_time_s(service.schedule, service.timezone, _done_until_s(record, runs, now_s), now_s - waited_s)
     while due_s <= now_s and (later_s := next_time_s(service.schedule, int(due_s), service.timezone)) <= now_s:
         due_s = later_s
-    if due_s <= now_s or not runs or runs[-1].number <= record.since_number or is_at_most_once(service):
+    if due_s <= now_s or not runs or runs[-1].number <= record.since_number or service.is_at_most_once:
         return due_s
     results = {result_of(state, view, run) for run in runs if run.due_s == runs[-1].due_s}
     return min(runs[-1].due_s, int(now_s)) if results == {RunResult.INTERRUPTED} else due_s

@@ -44,7 +44,6 @@ from gary.model import reasons
 from gary.model.host_faults import HostFault
 from gary.model.identity import DeploymentId, Slot
 from gary.runtime.base import Container, ContainerState
-from gary.spec.at_most_once import is_at_most_once
 from gary.spec.schedules import CATCH_UP_S, next_time_s
 
 CLOCK_CHECK_S = 60.0
@@ -167,7 +166,7 @@ class ScheduledSlots:
             return None
         if pause or (exited is not None and self._operations.was_stopped(exited)):
             return replace(interrupted, reason=pause or "the host or its container engine was restarted")
-        if not started and slot not in self._unstarted and is_at_most_once(state.service(slot)):
+        if not started and slot not in self._unstarted and _is_at_most_once(state, slot):
             return replace(interrupted, reason="its container is gone, or the agent was restarted before it began")
         if self._is_given_up(state, slot, run, restart_state, has_exited=exited is not None):
             return replace(run, ended_s=now_s, result=RunResult.FAILED, reason=restart_state.reason)
@@ -192,7 +191,7 @@ class ScheduledSlots:
         return retry_s >= next_time_s(service.schedule, int(run.started_s), service.timezone)
 
     def _record(self, state: State, slot: Slot, run: Run, draft: Draft) -> None:
-        if run.result is RunResult.INTERRUPTED and is_at_most_once(state.service(slot)):
+        if run.result is RunResult.INTERRUPTED and _is_at_most_once(state, slot):
             run = replace(run, result=RunResult.FAILED, reason=f"interrupted, and not repeated: {run.reason}")
         (self._unstarted.add if run.result is RunResult.RUNNING else self._unstarted.discard)(slot)
         self._settled_at.pop(slot, None)
@@ -291,3 +290,7 @@ class ScheduledSlots:
         elif slot in self._due:
             self._removed[slot] = run_id(present[0])
             self._operations.stop(state, Stop(present[0]))
+
+
+def _is_at_most_once(state: State, slot: Slot) -> bool:
+    return (service := state.service(slot)) is not None and service.is_at_most_once

@@ -17,7 +17,7 @@ from gary.core.deployments.updates.choose_settings import is_job
 from gary.core.deployments.volumes.data_places import has_any_data, is_abandoned, where
 from gary.core.deployments.volumes.mount_places import place_of
 from gary.model.identity import NodeId, Slot, is_one_off_name, service_of
-from gary.spec import Mount, Partition, Service, caches, has_home, sources
+from gary.spec import Mount, Partition, Service, has_home, sources
 from gary.spec.host_data import has_initial_contents, is_anonymous, is_within, source_of, written_data
 from gary.spec.limits import CREATE_HOST_PATH
 from gary.volumes.base import DataKind, DataMount
@@ -99,7 +99,7 @@ def keeps_anonymous_data(state: State, node: NodeId, slot: Slot) -> bool:
     service, own = state.service(slot), state.promise(node, slot)
     if service is None or state.spec is None or not may_have_anonymous_data(service):
         return False
-    is_cache = caches.LABEL in service.service_labels and not state.data.has_data(slot)
+    is_cache = service.is_heal_explicit and not state.data.has_data(slot)
     if is_cache or (is_job(state.spec, service) and slot not in state.data.adopted):
         return False
     is_here = own is not None and own.state is not PromiseState.WITHDRAWN

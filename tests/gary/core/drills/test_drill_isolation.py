@@ -22,6 +22,7 @@ REWRITTEN = {
     "resources",
 }
 RESET = {
+    *("is_at_most_once", "data_defaults"),
     *("ports", "expose", "ingress", "entries", "addresses", "dns", "routing_labels", "floating_addresses"),
     *("address_claim", "schedule", "timezone", "replicate", "group", "same_everywhere", "exclude_data", "mode"),
     *("spread", "replicas_per_node_max", "runtime", "privileged", "devices", "device_requests", "device_cgroup_rules"),

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -18,9 +17,8 @@ from gary.core.host.host_policy import Policy
 from gary.core.volumes.path_search import PROJECT, HashedPath, SearchShared, trail
 from gary.model.errors import CommandError
 from gary.model.identity import Generation
-from gary.spec import Spec, SpecError, fingerprint, from_json, sources, to_json
+from gary.spec import Spec, fingerprint, from_json, sources, to_json
 from gary.spec.host_data import is_within
-from gary.spec.replication_defaults import LABEL
 from gary.spec.ties import sharing
 from gary.uploads.network_storage import is_on_network
 from gary.uploads.search import search
@@ -96,13 +94,6 @@ def test_data_in_a_system_path_follows_a_renamed_service() -> None:
 def test_a_path_that_a_global_service_reads_stays_on_the_host() -> None:
     reader = service("/srv/certs:/d:ro", other={"deploy": {"mode": "global"}})
     assert settings(covered(parse(TOP, a=service("/srv/certs:/d"), b=reader)).spec)["a"] == (None, HOLD)
-
-
-@pytest.mark.parametrize("text", ["", "[]", "[" * 2000, '{"replicate": {"copies": 0}}'], ids=len)
-def test_the_api_refuses_invalid_default_settings(text: str) -> None:
-    spec = parse(a=service())
-    with pytest.raises(SpecError, match=LABEL):
-        from_json(to_json(replace(spec, services=(replace(spec.services[0], service_labels=((LABEL, text),)),))))
 
 
 PATHS = [

@@ -22,7 +22,7 @@ from gary.model.identity import service_of
 from gary.spec import Mode, Mount, MountType, Partition, Replicate, RuntimeName, Service, Spec, sources
 from gary.spec.caches import as_cache, is_cache
 from gary.spec.host_data import host_path_of, is_among_system_files, is_system_path, is_within, source_of, written_data
-from gary.spec.replication_defaults import defaults_of, replicates_by_default, without_defaults
+from gary.spec.replication_defaults import replicates_by_default
 from gary.spec.replication_faults import replication_faults, unfenced
 from gary.spec.ties import groups_of, required_ties, sharing, without_optional_ties
 
@@ -58,7 +58,7 @@ def plan_coverage(state: State, spec: Spec, owners: PathOwners) -> Coverage:
     coverage, services = Coverage(spec), dict(planner.given)
     for group in planner.groups() if _asks_for_replication(spec) else ():
         services |= {service.name: service for service in planner.covered(group, coverage)}
-    coverage.spec = replace(spec, services=tuple(map(without_defaults, services.values())))
+    coverage.spec = replace(spec, services=tuple(replace(each, data_defaults=None) for each in services.values()))
     for fault in replication_faults(coverage.spec):
         raise CommandError(ErrorCode.REFUSED, f"{'.'.join(fault.keys)}: {fault.reason}", fault.hint)
     return coverage
@@ -278,15 +278,15 @@ def _with_ties(service: Service, others: Sequence[Service]) -> Service:
 def _settings(group: Sequence[Service]) -> tuple[Replicate, Partition] | None:
     """Return the settings of the group's first replicated service, or else the top-level ones."""
     own = [(service.replicate, service.partition) for service in group]
-    defaults = [(service, found) for service in group if (found := defaults_of(service))]
-    is_exempt = any(sources(service) and replicate is None for service, (replicate, _) in defaults)
-    candidates = own if is_exempt else own + [found for _, found in defaults]
+    defaults = [(found.replicate, found.partition) for service in group if (found := service.data_defaults)]
+    is_exempt = any(sources(each) and each.data_defaults and not replicates_by_default(each) for each in group)
+    candidates = own if is_exempt else own + defaults
     return next(((replicate, partition) for replicate, partition in candidates if replicate), None)
 
 
 def _adopting(service: Service, replicate: Replicate, partition: Partition) -> Service:
     """Return ``service`` with its group's settings, unless the file gives it others or exempts it."""
-    if service.replicate or (defaults_of(service) and not replicates_by_default(service)):
+    if service.replicate or (service.data_defaults and not replicates_by_default(service)):
         return service
     return replace(service, replicate=replicate, partition=partition)
 
