@@ -175,7 +175,8 @@ class Restic:
         await asyncio.to_thread((self._work / "batch").write_text, "".join(f"@{line}\n" for line in commands))
         options = ("-q", "-b/scratch/batch", "-F/dev/null", "-i/scratch/key", *(f"-o{each}" for each in _SSH_OPTIONS))
         with ExitStack() as opened:
-            sandbox = replace(self._sandbox(opened, (), new_hostname()), programs=("sftp", "ssh"))
+            sandbox = await asyncio.to_thread(self._sandbox, opened, (), new_hostname())
+            sandbox = replace(sandbox, programs=("sftp", "ssh"))
             return await sandbox.run("sftp", "-Sssh", *options, f"-P{port}", f"{user}@[{host}]")
 
     async def save(
@@ -208,7 +209,7 @@ class Restic:
         usage = await self._run("restore", "--help")
         options = [option for option in _RESTORE_OPTIONS if option.partition("=")[0].encode() in usage]
         root = f"/scratch/restore-{snapshot}"
-        with paths.opened(target) as descriptor:
+        async with paths.in_thread(paths.opened(target)) as descriptor:
             arguments = ("restore", "--json", "--no-lock", "--verify", *options, "--target", root, snapshot)
             self._check(await self._start(arguments, (Bind(descriptor, root + inside, is_writable=True),)))
 
@@ -293,8 +294,10 @@ class Restic:
             if self._repository.backend is Backend.SFTP:
                 # restic can exit before it has passed on why ssh failed, so ssh logs to a file.
                 log = opened.enter_context(tempfile.NamedTemporaryFile(dir=self._work))
-                binds = (*binds, Bind(opened.enter_context(paths.opened(Path(log.name))), _SSH_LOG, is_writable=True))
-            sandbox = replace(self._sandbox(opened, binds, hostname), is_first=bool(successor_of))
+                descriptor = await asyncio.to_thread(opened.enter_context, paths.opened(Path(log.name)))
+                binds = (*binds, Bind(descriptor, _SSH_LOG, is_writable=True))
+            sandbox = await asyncio.to_thread(self._sandbox, opened, binds, hostname)
+            sandbox = replace(sandbox, is_first=bool(successor_of))
             options = sandbox.options
             if may_lock := arguments[0] in ("backup", "forget", "check") and "--no-lock" not in arguments:
                 options["pass_fds"].append(record := opened.enter_context(self._owners.starting(hostname)))

@@ -76,6 +76,7 @@ from gary.daemon.networks.private_networks import HostNetworks
 from gary.daemon.old_data import expire_kept_state, open_storage
 from gary.daemon.own_memory import OwnMemory
 from gary.daemon.uploads.mounts import Files
+from gary.daemon.work_threads import WorkThreads
 from gary.model.errors import CommandError, ErrorCode, GaryError, StorageFailed, error_in
 from gary.model.host_faults import HostFault, Overload
 from gary.network.base import HostNetwork, NetworkFailed, NetworkSettings, load_network
@@ -765,6 +766,7 @@ def _lock(state_dir: Path) -> Any:
 async def _serve(config: AgentConfig) -> bool:
     """Run one ``Daemon``, and return whether another one should follow it."""
     loop = asyncio.get_running_loop()
+    loop.set_default_executor(WorkThreads())
     storage = open_storage(config.state_dir)
     daemon = Daemon(config, storage, load_transport(config.transport))
     received: set[signal.Signals] = set()

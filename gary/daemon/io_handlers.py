@@ -22,6 +22,7 @@ from gary.daemon.images.content import HostContent
 from gary.daemon.networks.cluster_sockets import HostSockets
 from gary.daemon.networks.private_networks import HostNetworks
 from gary.daemon.uploads.mounts import Files
+from gary.daemon.work_threads import work_group
 from gary.runtime.base import ContainerRuntime
 
 if TYPE_CHECKING:
@@ -180,7 +181,8 @@ class IoHandlers:
 
     async def answer(self, request: IoRequest[Any]) -> object:
         """Execute a request, and return its result or an ``IoFailure`` for ``Agent.answered``."""
-        return await self.handler_of(type(request))(request)
+        with work_group(type(request).__name__, getattr(request, "deployment", None)):
+            return await self.handler_of(type(request))(request)
 
     @cached_property
     def addresses(self) -> ModuleType:

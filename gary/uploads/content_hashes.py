@@ -16,6 +16,7 @@ from typing import IO
 from urllib.parse import quote
 
 from gary.spec.host_data import EMPTY, FILE, TREE, UNKNOWN
+from gary.system import shares
 
 SIZE_BYTES_MAX = 1 << 30
 FREE_ENTRIES = 20_000
@@ -129,6 +130,7 @@ def _walk(root: Path, left_bytes: int, deadline: float, skips: Skips) -> Iterato
         yield ROOT, found.st_mode
         return
     left_entries = FREE_ENTRIES + left_bytes // _HEADER_BYTES
+    real_root = os.path.realpath(root)
     pending = [""]  # A stack of paths relative to the root. Directory paths end with a slash.
     while pending:
         name = pending.pop()
@@ -136,6 +138,7 @@ def _walk(root: Path, left_bytes: int, deadline: float, skips: Skips) -> Iterato
         if time.monotonic() > deadline:
             raise TimeoutError(errno.ETIMEDOUT, "the files take too long to read")
         if path.endswith("/"):
+            shares.enter(f"{real_root}/{name}"[:-1])
             inner = list(islice(_names(path, name, skips), left_entries + 1))
             left_entries -= len(inner)
             pending += sorted(inner, key=os.fsencode, reverse=True)

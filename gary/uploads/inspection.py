@@ -35,6 +35,7 @@ from gary.model.identity import DeploymentId
 from gary.spec import Payload
 from gary.spec.host_data import UNKNOWN
 from gary.spec.upload_modes import hash_modes
+from gary.system import shares
 from gary.system.filesystem import closing_descriptor
 from gary.transfer.errors import TransferFailed
 from gary.uploads.applied import read_applied
@@ -63,6 +64,7 @@ def inspect_upload(request: InspectUpload, live: Path | None, policy: Policy) ->
     path, deadline = live or Path(request.path.source), time.monotonic() + INSPECTION_S
     if live is None and is_declined(policy, str(path)):
         return InspectedUpload(UNKNOWN)
+    shares.reach(path, shares.GLANCE_S)
     try:
         path.lstat()
     except (FileNotFoundError, NotADirectoryError):

@@ -14,6 +14,7 @@ from pathlib import Path
 from gary.core.host.host_policy import HostUse, Policy, is_time_zone_path
 from gary.core.volumes.path_search import HIDDEN, NETWORK, PROJECT, HashedPath, Search, SearchShared, salted_hash
 from gary.spec.host_data import is_application_path, is_within
+from gary.system import shares
 from gary.uploads.content_hashes import SIZE_BYTES_MAX, content_hash_of
 from gary.uploads.network_storage import is_on_network
 
@@ -36,7 +37,10 @@ def search(request: Search) -> tuple[str, ...]:
 
 
 def find_path(salt: str, trail: tuple[str, ...], policy: Policy) -> str | None:
-    """Return the path with this ``trail``: empty if it is absent or not allowed, None if that is undecidable."""
+    """Return the path with this ``trail``: empty if it is absent or not allowed, None if that is undecidable.
+
+    Raises ``ShareSilent`` if the way to it, or the path itself, is on a share that hangs.
+    """
     path = "/"
     for step in trail:
         entry = _entry(path, salt, step)
@@ -46,11 +50,18 @@ def find_path(salt: str, trail: tuple[str, ...], policy: Policy) -> str | None:
         if not entry:
             return ""
         path = entry
-    return "" if is_declined(policy, path) else path
+    if is_declined(policy, path):
+        return ""
+    shares.reach(path, shares.GLANCE_S)
+    return path
 
 
 def _content_hash(request: Search, sought: HashedPath, deadline: float) -> str:
-    if not (path := find_path(request.salt, sought.trail, request.policy)):
+    try:
+        path = find_path(request.salt, sought.trail, request.policy)
+    except shares.ShareSilent:
+        return HIDDEN
+    if not path:
         return HIDDEN if path is None else ""
 
     def is_inner(name: str) -> bool:
@@ -62,11 +73,15 @@ def _content_hash(request: Search, sought: HashedPath, deadline: float) -> str:
 
 def _sign_of_sharing(request: Search, sought: HashedPath) -> str:
     path, exists = "/", True
-    for step in sought.trail:
-        if not (entry := _entry(path, request.salt, step)):
-            exists = False
-            break
-        path = entry
+    try:
+        for step in sought.trail:
+            if not (entry := _entry(path, request.salt, step)):
+                exists = False
+                break
+            path = entry
+        shares.reach(path, shares.GLANCE_S)
+    except shares.ShareSilent:
+        exists = False
     if is_declined(request.policy, path):
         return ""
     # Looking inside also triggers an automount.
@@ -77,9 +92,9 @@ def _sign_of_sharing(request: Search, sought: HashedPath) -> str:
 def is_declined(policy: Policy, path: str) -> bool:
     if is_application_path(path) or is_time_zone_path(path):
         return False
-    resolved = replace(policy, bind_dirs=tuple(map(os.path.realpath, policy.bind_dirs)))
+    resolved = replace(policy, bind_dirs=tuple(map(shares.real_path, policy.bind_dirs)))
     return bool(
-        policy.objection(HostUse(paths=(path,))) or resolved.objection(HostUse(paths=(os.path.realpath(path),)))
+        policy.objection(HostUse(paths=(path,))) or resolved.objection(HostUse(paths=(shares.real_path(path),)))
     )
 
 
@@ -88,6 +103,7 @@ def _entry(directory: str, salt: str, step: str) -> str | None:
 
     Returns an empty string if there is no such entry, and None if the directory cannot be listed completely.
     """
+    shares.reach(directory, shares.GLANCE_S)
     try:
         with os.scandir(directory) as entries:
             found = next(

@@ -1,7 +1,7 @@
 """Resolve and open host paths while containers may be replacing their parts with symbolic links. All calls block.
 
 A path is resolved once and then checked. After that it is opened part by part without following any link, so a link
-that appears later causes an error.
+that appears later causes an error. A network share that hangs causes one too; see ``gary.system.shares``.
 """
 
 from __future__ import annotations
@@ -10,10 +10,11 @@ import errno
 import os
 import re
 import stat
-from collections.abc import Collection, Iterator
-from contextlib import AbstractContextManager, contextmanager
+from collections.abc import AsyncIterator, Collection, Iterator
+from contextlib import AbstractContextManager, ExitStack, asynccontextmanager, contextmanager
 from pathlib import Path
 
+from gary.system import shares
 from gary.volumes.errors import DataError
 
 _LINKS_MAX = 40
@@ -28,6 +29,7 @@ def resolve(path: str, writable: Collection[Path]) -> Path:
     while pending:
         name = pending.pop(0)
         step = resolved.parent if name == ".." else resolved / name
+        shares.enter(str(step))
         if not step.is_symlink():
             resolved = step
             continue
@@ -44,6 +46,7 @@ def resolve(path: str, writable: Collection[Path]) -> Path:
 @contextmanager
 def opened(path: Path, flags: int = os.O_PATH) -> Iterator[int]:
     """Open a resolved path and yield its descriptor. Raises ``DataError`` at a symbolic link, or ``OSError``."""
+    shares.reach(path)
     descriptor = os.open("/", os.O_PATH)
     try:
         for name in path.parts[1:]:
@@ -68,6 +71,15 @@ def opened(path: Path, flags: int = os.O_PATH) -> Iterator[int]:
 def directory(path: Path) -> AbstractContextManager[int]:
     """Like ``opened``, for a directory that is to be listed or flushed."""
     return opened(path, os.O_RDONLY | os.O_DIRECTORY)
+
+
+@asynccontextmanager
+async def in_thread(opening: AbstractContextManager[int]) -> AsyncIterator[int]:
+    """Enter ``opened`` or ``directory`` without blocking the event loop."""
+    import asyncio  # The transfer worker has no event loop, and saves the memory.
+
+    with ExitStack() as stack:
+        yield await asyncio.to_thread(stack.enter_context, opening)
 
 
 def status(path: Path) -> os.stat_result | None:

@@ -71,7 +71,7 @@ async def _check(programs: tuple[str, ...], capabilities: tuple[str, ...], scrip
     if "rsync" in programs:
         trials += ("rsync -aA /dev/check /dev/copy", "copy files with rsync in bubblewrap", "upgrade rsync and Gary")
     try:
-        with paths.opened(Path("/usr")) as data:
+        async with paths.in_thread(paths.opened(Path("/usr"))) as data:
             sandbox = Sandbox(programs, (Bind(data, "/data"),), capabilities=capabilities, has_proc="rsync" in programs)
             failure = await sandbox.run("sh", "-c", _TRY_EACH, "sh", *trials)
     except (DataError, OSError) as error:

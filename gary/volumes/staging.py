@@ -21,6 +21,7 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
+from gary.system import shares
 from gary.volumes import paths
 from gary.volumes.base import DATA, DataKind, DataMount
 from gary.volumes.errors import DataError
@@ -86,7 +87,7 @@ class StagedMount:
 
     async def remove(self) -> None:
         """Delete the staging directory. It needs no free space."""
-        if paths.status(self.directory) is None:
+        if await asyncio.to_thread(paths.status, self.directory) is None:
             return
         await asyncio.to_thread(self.mark, is_complete=False)
         await remove_tree(self.directory)
@@ -94,12 +95,13 @@ class StagedMount:
 
 async def remove_tree(path: Path) -> None:
     """Delete the file or directory at a resolved path. It follows no link, and needs no free space."""
+    await asyncio.to_thread(shares.reach, path)
     is_directory = stat.S_ISDIR((await asyncio.to_thread(path.lstat)).st_mode)
     if is_directory:
-        with paths.opened(path) as directory:
+        async with paths.in_thread(paths.opened(path)) as directory:
             sandbox = Sandbox(("find",), (Bind(directory, "/stage", is_writable=True),))
             await sandbox.run("find", "/stage", "-xdev", "-mindepth", "1", "-delete")
-    with paths.directory(path.parent) as parent:
+    async with paths.in_thread(paths.directory(path.parent)) as parent:
         await asyncio.to_thread(os.rmdir if is_directory else os.unlink, path.name, dir_fd=parent)
 
 

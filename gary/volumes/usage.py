@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from gary.volumes.errors import DataError
-from gary.volumes.paths import opened
+from gary.volumes.paths import in_thread, opened
 from gary.volumes.sandbox import Bind, Sandbox
 
 # Files vanish while a service runs, so the errors of find are ignored. Hard links count once.
@@ -27,21 +27,21 @@ class Usage:
 
 async def measure(path: Path) -> Usage:
     """Measure the data at a resolved path. Raises ``DataError`` or ``OSError``."""
-    with opened(path) as descriptor:
+    async with in_thread(opened(path)) as descriptor:
         output = await Sandbox(("find",), (Bind(descriptor, "/data"),)).run("sh", "-c", _MEASURE)
     return Usage(*map(int, output.split()))
 
 
 async def has_hard_links(path: Path) -> bool:
     """Whether any file at or below a resolved path has several names. Raises ``DataError`` or ``OSError``."""
-    with opened(path) as descriptor:
+    async with in_thread(opened(path)) as descriptor:
         sandbox = Sandbox(("find",), (Bind(descriptor, "/data"),))
         return bool(await sandbox.run("find", "/data", "!", "-type", "d", "-links", "+1", "-print", "-quit"))
 
 
 async def have_same_contents(one: Path, other: Path) -> bool:
     """Whether two regular files are equal. Raises ``DataError`` or ``OSError``."""
-    with opened(one) as first, opened(other) as second:
+    async with in_thread(opened(one)) as first, in_thread(opened(other)) as second:
         sandbox = Sandbox(("cmp",), (Bind(first, "/one"), Bind(second, "/other")))
         status = int(await sandbox.run("sh", "-c", "cmp -s /one /other; echo $?"))
     if status > 1:

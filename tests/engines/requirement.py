@@ -100,6 +100,11 @@ def require_btrfs() -> None:
     require_programs("btrfs", "mkfs.btrfs", "zstd", "bwrap")
 
 
+def require_fuse() -> None:
+    """Skip or fail the test unless it can mount a FUSE file system."""
+    _require("" if os.geteuid() == 0 and Path("/dev/fuse").exists() else "a FUSE mount needs root and /dev/fuse")
+
+
 def require_debian() -> None:
     """Skip or fail the test if a Debian 12 package cannot be built, or a Debian system cannot be created and booted."""
     _require("" if os.geteuid() == 0 else "booting Debian needs root")

@@ -88,7 +88,8 @@ class DiskFacts:
     """Free space and permissions of the state directory.
 
     ``free_files`` is None if the file system has no inode limit. ``exposed`` lists the directory, then its entries, if
-    other users can access them. ``failure`` is the error if the directory cannot be inspected.
+    other users can access them. ``failure`` is the error if the directory cannot be inspected. ``silent_shares``
+    has the mount points of the host's network shares that hang.
     """
 
     path: str
@@ -96,6 +97,7 @@ class DiskFacts:
     free_files: int | None = None
     exposed: tuple[str, ...] = ()
     failure: str = ""
+    silent_shares: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

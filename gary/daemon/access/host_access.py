@@ -24,11 +24,13 @@ from gary.core.host.host_policy import (
     published_ports,
 )
 from gary.daemon.access import engine_sockets
+from gary.daemon.work_threads import work_group
 from gary.runtime.base import ContainerRuntime, StartRequest, VolumeRuntime, is_helper_volume, volume_names
 from gary.runtime.errors import StartRefused
 from gary.spec import Service, Spec
 from gary.spec.drills import drill_of
 from gary.spec.host_data import APPLICATIONS_DIRECTORY, application_directory, is_application_path, is_within
+from gary.system import shares
 from gary.uploads.directories import MountDirs
 
 _GPU_HOOK = "nvidia-container-runtime-hook"
@@ -67,15 +69,27 @@ def ports_of(config: AgentConfig) -> set[tuple[int, str]]:
 
 
 async def check_paths(policy: Policy, application: str, service: Service, own: MountDirs | None = None) -> None:
-    """Prepare for the bind mounts of a container, and raise ``StartRefused`` if ``check_links`` refuses one."""
+    """Prepare for the bind mounts of a container, and raise ``StartRefused`` if one must not or cannot be used."""
+    if paths := host_paths(service):
+        with work_group(check_paths, application, service.name):
+            await asyncio.to_thread(_check_paths, policy, application, service, own, paths)
+
+
+def _check_paths(policy: Policy, application: str, service: Service, own: MountDirs | None, paths: list[str]) -> None:
+    try:
+        for path in paths:  # The engine would wait for the share too, and give no reason.
+            shares.reach(path)
+            shares.reach(normalised(path))
+    except shares.ShareSilent as error:
+        raise StartRefused(f"the file system of {path} does not answer; check its server") from error
     if (strictest := Policy((ALL,)) if service.is_confined else policy).declines:
-        await asyncio.to_thread(check_links, strictest, service, own, application)
+        check_links(strictest, service, own, application)
     if drill := drill_of(Spec(application, (service,))):
         from gary.daemon.drills.drill_paths import check_drill_paths
 
-        await asyncio.to_thread(check_drill_paths, drill, service, own)
-    if any(map(is_application_path, host_paths(service))):
-        await asyncio.to_thread(close_applications_directory)
+        check_drill_paths(drill, service, own)
+    if any(map(is_application_path, paths)):
+        close_applications_directory()
 
 
 def close_applications_directory() -> None:
@@ -94,8 +108,8 @@ def check_links(policy: Policy, service: Service, own: MountDirs | None = None, 
     Paths in the agent's ``own`` directories are exempt, unless a symbolic link leads into or out of them. So are those
     that stay in the directory of ``application``.
     """
-    home = os.path.realpath(application_directory(application)) if application else ""
-    resolved = replace(policy, bind_dirs=tuple(map(os.path.realpath, policy.bind_dirs)))
+    home = shares.real_path(application_directory(application)) if application else ""
+    resolved = replace(policy, bind_dirs=tuple(map(shares.real_path, policy.bind_dirs)))
     sockets: set[tuple[int, int]] | None = None
     for path in host_paths(service):
         # After a symbolic link, the kernel resolves ".." differently from an engine that normalizes the path first.
@@ -118,7 +132,7 @@ def _sockets_and_parents(policy: Policy) -> set[tuple[int, int]]:
     Unlike a path, an ID also matches a hard link, and a directory that is mounted in a second place.
     """
     sockets = {*policy.sockets, *engine_sockets.by_name(), *engine_sockets.by_program()}
-    paths = [Path(os.path.realpath(socket)) for socket in sockets]
+    paths = [Path(shares.real_path(socket)) for socket in sockets]
     return _file_ids([file for path in paths for file in (path, *path.parents)])
 
 
@@ -127,6 +141,7 @@ def _file_ids(paths: Sequence[Path]) -> set[tuple[int, int]]:
     found = set()
     for path in set(paths):
         with suppress(OSError):
+            shares.reach(path, shares.GLANCE_S)
             status = path.stat()
             found.add((status.st_dev, status.st_ino))
     return found

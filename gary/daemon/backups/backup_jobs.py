@@ -51,6 +51,7 @@ from gary.daemon.volumes.data_locations import DataLocator, slots_of
 from gary.network.base import NetworkFailed
 from gary.runtime.errors import RuntimeFailure
 from gary.spec.repositories import Backend
+from gary.system import shares
 from gary.system.syscalls import syncfs
 from gary.transfer.errors import TransferFailed
 from gary.transfer.images.blob_store import Store
@@ -174,7 +175,7 @@ class BackupJobs:
     async def save_content(self, job: HostJob, restic: Restic, request: SaveContent) -> Saved:
         access, directory = request.access, job.directory / "content"
         await asyncio.to_thread(link_contents, self._store, access.deployment, request.contents, directory)
-        with paths.opened(directory) as descriptor:
+        async with paths.in_thread(paths.opened(directory)) as descriptor:
             # A blob is named by its digest, so one with the same name and size need not be read again.
             save = partial(restic.save, Bind(descriptor, _CONTENT), access.application, request.tags, "--ignore-inode")
             return Saved(*await restic.despite_locks(save))
@@ -286,7 +287,7 @@ class BackupJobs:
             Reading.ROOT: ("--exclude", "/*" * (1 + request.path.count("/"))),
         }.get(reading, ("--force",))
         try:
-            with paths.opened(path) as descriptor:
+            async with paths.in_thread(paths.opened(path)) as descriptor:
                 source, host = Bind(descriptor, request.path), request.access.application
                 save = partial(restic.save, source, host, request.tags, *options)
                 if reading is not Reading.STOPPED:
@@ -303,12 +304,13 @@ class BackupJobs:
             if await asyncio.to_thread(paths.status, stage.data) is not None:
                 await remove_tree(stage.data)  # restic 0.14 cannot replace a symbolic link.
             # Opened first, because syncfs reports only the write errors that occurred since then.
-            with paths.directory(stage.writable) as descriptor:
+            async with paths.in_thread(paths.directory(stage.writable)) as descriptor:
                 await restic.restore(snapshot, stage.writable, posixpath.dirname(path))
                 await asyncio.to_thread(syncfs, descriptor)
 
 
 def _flush(path: Path) -> None:
+    shares.reach(path)
     if path.is_dir() or path.is_file():
         with paths.opened(path.resolve(), os.O_RDONLY) as descriptor:
             syncfs(descriptor)

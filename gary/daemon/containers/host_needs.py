@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from gary.core.host.host_policy import Access, Policy
@@ -12,18 +11,15 @@ from gary.core.volumes.path_search import salted_hash
 from gary.daemon.io_failures import fails_with
 from gary.network.floating.host_addresses import host_addresses
 from gary.spec.host_needs import NeedKind
+from gary.system import shares
 from gary.uploads.search import find_path
 
-_THREADS = ThreadPoolExecutor(2, thread_name_prefix="needs")
-"""A network file system that hangs must not use up the default pool."""
 _NONLOCAL_BIND = Path("/proc/sys/net/ipv4/ip_nonlocal_bind"), Path("/proc/sys/net/ipv6/ip_nonlocal_bind")
 
 
 @fails_with(OSError)
 async def find(request: FindOnHost) -> tuple[bool | None, ...]:
-    return await asyncio.get_running_loop().run_in_executor(
-        _THREADS, lambda: tuple(_has(request, need) for need in request.needs)
-    )
+    return await asyncio.to_thread(lambda: tuple(_has(request, need) for need in request.needs))
 
 
 def _has(request: FindOnHost, need: tuple[str, ...]) -> bool | None:
@@ -42,4 +38,7 @@ def _has(request: FindOnHost, need: tuple[str, ...]) -> bool | None:
 
 
 def _exists(salt: str, trail: tuple[str, ...], policy: Policy) -> bool | None:
-    return None if (path := find_path(salt, trail, policy)) is None else bool(path)
+    try:
+        return None if (path := find_path(salt, trail, policy)) is None else bool(path)
+    except shares.ShareSilent:
+        return None

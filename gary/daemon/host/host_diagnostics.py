@@ -11,6 +11,7 @@ from pathlib import Path
 
 from gary.config import source_address
 from gary.core.io.io_requests import DiskFacts
+from gary.system import shares
 from gary.text.host_and_port import join_address, split_address
 
 DIAL_TIMEOUT_S = 2.0
@@ -25,7 +26,9 @@ def inspect_disk(state_dir: Path) -> DiskFacts:
     except OSError as error:
         return DiskFacts(str(state_dir), failure=error.strerror or str(error))
     files = system.f_favail if system.f_files else None
-    return DiskFacts(str(state_dir), system.f_bavail * system.f_frsize, files, exposed)
+    return DiskFacts(
+        str(state_dir), system.f_bavail * system.f_frsize, files, exposed, silent_shares=tuple(shares.silent_shares())
+    )
 
 
 def _exposed(state_dir: Path) -> Iterator[tuple[Path, int]]:

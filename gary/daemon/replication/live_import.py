@@ -350,9 +350,13 @@ async def measured(entry: Entry, mount: DataMount) -> FoundData:
 
 async def copy_to_stage(path: Path, stage: StagedMount) -> None:
     # The stage is opened first, because syncfs reports only the write errors that occurred since then.
-    with paths.directory(stage.writable) as target, paths.opened(path) as source:
+    async with (
+        paths.in_thread(paths.directory(stage.writable)) as target,
+        paths.in_thread(paths.opened(path)) as source,
+    ):
+        skipped = disk_roots.OWN if await asyncio.to_thread(disk_roots.is_root, path) else ()
         try:
-            await rsync.copy_locally(source, target, disk_roots.OWN if disk_roots.is_root(path) else ())
+            await rsync.copy_locally(source, target, skipped)
         except DataError as error:
             raise DataError(f"cannot copy {stage.mount}: {error}") from error
         await asyncio.to_thread(syncfs, target)

@@ -17,6 +17,7 @@ from gary.core.images.io_requests import CountUnpacked, GuardFiles, KeepFiles, P
 from gary.core.io.io_requests import IoFailure
 from gary.core.volumes.path_search import HIDDEN, Search
 from gary.daemon.access.host_access import check_paths
+from gary.daemon.containers.start_limiter import StartLimiter
 from gary.daemon.io_failures import fails_with
 from gary.runtime.base import NO_FILES, ContainerRuntime, PathRuntime, StartRequest
 from gary.runtime.errors import RuntimeFailure
@@ -37,8 +38,8 @@ LivePaths = Callable[[StartRequest], Awaitable[Mapping[str, Path]]]
 LivePath = Callable[[Collection["Store"], str], Awaitable[Path | None]]
 """Returns the place of a host path in the live data of the stores, if it is there. Raises ``DataError``."""
 
-MOUNT_THREADS_MAX = 3
-"""The maximum number of concurrent mount operations, so that the event loop's thread pool has threads left."""
+MOUNTS_AT_ONCE = 3
+"""Mount operations that run together. Slow ones do not count, so one on a hung disk holds up no other."""
 
 _handler = fails_with(MountError, DataError, RuntimeFailure, OSError)
 _log = logging.getLogger(__name__)
@@ -57,8 +58,8 @@ class Files:
         requests.
         """
         self._deployment_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
-        self._threads = asyncio.Semaphore(MOUNT_THREADS_MAX)
-        self._search_lock = asyncio.Lock()
+        self._mounting = StartLimiter(MOUNTS_AT_ONCE)
+        self._searching = StartLimiter(1)
         self._sees_files: dict[str, bool] = {}
         self._guarded: dict[tuple[str, str], Service] = {}
         """The services whose mounted files are watched for permission changes, by deployment and container fingerprint.
@@ -77,12 +78,12 @@ class Files:
         deployment, fingerprint, service = request.deployment, request.fingerprint, request.service
         if (needed := self._needed.get(deployment, frozenset())) is not None:
             self._needed[deployment] = needed | {fingerprint}
-        async with self._deployment_locks.setdefault(deployment, asyncio.Lock()), self._threads:
+        await check_paths(self._policy, request.application, service)  # It may wait, so it holds no lock.
+        async with self._deployment_locks.setdefault(deployment, asyncio.Lock()), self._mounting.turn():
             if not await self.is_local(request.runtime):
                 if service.files:
                     raise MountError(NO_FILES)
                 return tuple(plain_mount(service, mount, request.seedable) for mount in service.mounts)
-            await check_paths(self._policy, request.application, service)
             live = await live_paths(request.replicated) if live_paths and request.replicated else None
             paths = request.seedable, request.creatable, live, request.edited
             mounts = await asyncio.to_thread(self._host.prepare, deployment, fingerprint, service, *paths)
@@ -103,7 +104,7 @@ class Files:
         from gary.uploads.search import search
 
         try:
-            async with self._search_lock:
+            async with self._searching.turn():
                 found = await asyncio.to_thread(search, request)
         except OSError as error:
             return IoFailure(str(error.strerror))  # Omit the path: this node may not be a member of the deployment.
@@ -120,14 +121,14 @@ class Files:
         if not all([await self.is_local(name) for name in self._runtimes]):
             raise MountError("the engine does not see the agent's files")
         live = await live_path(request.stores, request.path.source) if request.stores else None
-        async with self._search_lock:
+        async with self._searching.turn():
             return await asyncio.to_thread(inspect_upload, request, live, self._policy)
 
     @_handler
     async def list_upload(self, request: ListUpload) -> Mapping[str, str]:
         from gary.uploads.inspection import list_upload
 
-        async with self._search_lock:
+        async with self._searching.turn():
             return await asyncio.to_thread(list_upload, request, self._host.open_payload)
 
     @_handler
@@ -153,7 +154,7 @@ class Files:
             self._watch.add(directories)
 
     async def _restore(self, deployment: str, fingerprint: str, service: Service) -> None:
-        async with self._deployment_locks.setdefault(deployment, asyncio.Lock()), self._threads:
+        async with self._deployment_locks.setdefault(deployment, asyncio.Lock()), self._mounting.turn():
             await asyncio.to_thread(self._host.restore, deployment, fingerprint, service)
 
     async def _restore_all(self) -> None:
@@ -186,7 +187,7 @@ class Files:
             container.labels for runtime in self._runtimes.values() for container in await runtime.containers(None)
         ]
         for deployment in deployments:
-            async with self._deployment_locks.setdefault(deployment, asyncio.Lock()), self._threads:
+            async with self._deployment_locks.setdefault(deployment, asyncio.Lock()), self._mounting.turn():
                 if (kept := retained_fingerprints(deployment, self._needed, present)) is not None:
                     for key in [key for key in self._guarded if key[0] == deployment and key[1] not in kept]:
                         del self._guarded[key]

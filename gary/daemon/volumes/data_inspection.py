@@ -12,6 +12,7 @@ from pathlib import Path
 
 from gary.core.io.project_requests import DataUsage, InspectData, InspectedData
 from gary.core.volumes.path_search import salted_hash
+from gary.system import shares
 from gary.uploads.network_storage import is_on_network
 from gary.uploads.search import find_path
 from gary.volumes import disk_roots
@@ -61,7 +62,7 @@ def _statuses(root: str) -> Iterator[os.stat_result]:
     """Yield the status of ``root`` and of all that is in it, without following symbolic links."""
     pending = [root]
     while pending:
-        path = pending.pop()
+        shares.enter(path := pending.pop(), shares.GLANCE_S)
         with contextlib.suppress(FileNotFoundError, NotADirectoryError):  # Files vanish while a service runs.
             yield (found := os.lstat(path))
             if stat.S_ISDIR(found.st_mode):

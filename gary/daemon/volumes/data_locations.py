@@ -5,7 +5,6 @@ A ``DataLocator`` works on one snapshot of the engine. Its methods block, and ra
 
 from __future__ import annotations
 
-import os
 import stat
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, replace
@@ -23,6 +22,7 @@ from gary.runtime.volume_store import EngineStorage
 from gary.spec import Mount, MountType, Service
 from gary.spec.host_data import has_initial_contents, is_application_path
 from gary.spec.limits import CREATE_HOST_PATH
+from gary.system import shares
 from gary.uploads.directories import MountDirs
 from gary.volumes import paths
 from gary.volumes.base import DataKind, DataMount
@@ -84,7 +84,7 @@ class DataLocator:
     def has(self, owner: DataOwner, mount: DataMount) -> bool:
         """Whether this host has a volume or path for ``mount``."""
         if mount.kind is DataKind.PATH:
-            return Path(mount.name).exists()
+            return _exists(mount.name)
         anonymous = self.storage.anonymous.get(VolumeLabels(owner.deployment, mount.slot, owner.node), {})
         name = mount.name if mount.kind is DataKind.VOLUME else anonymous.get(mount.name, "")
         return (
@@ -119,6 +119,7 @@ class DataLocator:
         if not volume.path:
             raise DataError(f"cannot use the volume {name}: it has a volume driver or driver options")
         path = _real(Path(volume.path).parent) / Path(volume.path).name
+        shares.reach(path)
         if path.is_symlink():
             raise DataError(f"cannot use the volume {name}: {path} is a symbolic link")
         return path
@@ -183,7 +184,7 @@ class DataLocator:
                     continue  # The start creates it.
                 for path in host_paths(replace(service, mounts=(mount,))):
                     is_coming = any(Path(path).is_relative_to(c) or Path(c).is_relative_to(path) for c in copied)
-                    if not is_coming and not Path(path).exists():
+                    if not is_coming and not _exists(path):
                         raise DataError(f"{service.name} mounts {path}, which is missing")
 
     def _anonymous_volume(self, owner: DataOwner, mount: DataMount, found: str) -> str:
@@ -207,5 +208,10 @@ def _written_paths(owner: DataOwner) -> list[str]:
     return [m.source for service in services for m in service.mounts if m.type is MountType.BIND and not m.read_only]
 
 
+def _exists(path: str) -> bool:
+    shares.reach(path)
+    return Path(path).exists()
+
+
 def _real(path: str | Path) -> Path:
-    return Path(os.path.realpath(path))
+    return Path(shares.real_path(path))

@@ -248,7 +248,7 @@ class Staging:
         mount = Mount(MountType.VOLUME, "", stage.target, external_name=name, labels=stage.labels)
         slot = VolumeLabels(copy.deployment, stage.mount.slot, copy.node)
         path = Path(await self._volumes().provide(slot, copy.application, mount, (root.st_uid, root.st_gid)))
-        path = path.parent.resolve() / path.name
+        path = await asyncio.to_thread(path.parent.resolve) / path.name
         if not locator.owner_offset:  # With userns-remap, a container's root must pass through it.
             await asyncio.to_thread(local_users.close, path.parent)
         await asyncio.to_thread(paths.flush, path.parent.parent)  # The engine does not flush a new volume's directory.

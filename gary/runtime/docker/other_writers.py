@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
@@ -15,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from gary.runtime.docker import container_config
 from gary.runtime.docker.connection import Connection
 from gary.runtime.errors import EngineUnavailable
+from gary.system import shares
 
 if TYPE_CHECKING:
     from gary.runtime.other_containers import OtherWriter
@@ -70,5 +70,5 @@ def _parse_writer(inspected: Mapping[str, Any]) -> OtherWriter | None:
 
 
 def _with_real_paths(writer: OtherWriter) -> OtherWriter:
-    mounts = (replace(mount, real_path=mount.path and os.path.realpath(mount.path)) for mount in writer.mounts)
+    mounts = (replace(mount, real_path=mount.path and shares.real_path(mount.path)) for mount in writer.mounts)
     return replace(writer, mounts=tuple(mounts))

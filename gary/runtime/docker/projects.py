@@ -41,6 +41,7 @@ from gary.runtime.other_containers import (
 )
 from gary.runtime.projects import VolumePath
 from gary.spec import Mount, MountType, Service
+from gary.system import shares
 from gary.text.shell_commands import shell_command
 from gary.transfer.images.image_identity import source_of
 from gary.volumes.base import DataKind, DataMount
@@ -128,13 +129,17 @@ class DockerProjects:
             ids = [str(entry["Id"]) for entries in listings for entry in entries if not _of_gary(entry)]
         if not (containers := [each for each in await self._inspected(ids) if each.is_of(application, (service,))]):
             return
+        for container in await asyncio.to_thread(self._sharing, application, containers, mounts):
+            fix = shell_command("docker stop {}", container.name)
+            if container.is_in_stack:
+                fix = shell_command("docker stack rm {}", application)
+            raise StartRefused(f"the container {container.name} writes to the same data; to stop it, run: {fix}")
+
+    def _sharing(
+        self, application: str, containers: Iterable[OtherContainer], mounts: Iterable[Mount]
+    ) -> list[OtherContainer]:
         real = [replace(m, source=self._real_path(m.source)) if m.type is MountType.BIND else m for m in mounts]
-        for container in map(self._resolved, containers):
-            if container.shared_with(application, real):
-                fix = shell_command("docker stop {}", container.name)
-                if container.is_in_stack:
-                    fix = shell_command("docker stack rm {}", application)
-                raise StartRefused(f"the container {container.name} writes to the same data; to stop it, run: {fix}")
+        return [each for each in map(self._resolved, containers) if each.shared_with(application, real)]
 
     async def locate(
         self, application: str, names: Sequence[str], anonymous: Mapping[VolumeLabels, Mapping[str, str]]
@@ -226,7 +231,7 @@ class DockerProjects:
         return [container for container in await asyncio.gather(*map(inspect, ids)) if container]
 
     def _real_path(self, path: str) -> str:
-        return path if self._is_remote or not path else os.path.realpath(path)
+        return path if self._is_remote or not path else shares.real_path(path)
 
     def _resolved(self, container: OtherContainer) -> OtherContainer:
         return replace(container, mounts=tuple(replace(m, real_path=self._real_path(m.path)) for m in container.mounts))
@@ -267,6 +272,7 @@ def _attachments(entry: Mapping[str, Any]) -> list[OtherAttachment]:
 
 def _is_empty(path: str) -> bool:
     try:
+        shares.reach(path, shares.GLANCE_S)
         with os.scandir(path) as entries:
             return next(entries, None) is None
     except OSError:  # An agent without root cannot look, so the volume may have data.

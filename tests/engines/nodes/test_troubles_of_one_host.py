@@ -3,11 +3,16 @@
 from __future__ import annotations
 
 import json
+import signal
+import sys
 from pathlib import Path
 
 import pytest
 
+from gary.daemon import work_threads
+from tests import fuse_share
 from tests.engines.applications import application, slots
+from tests.engines.engines import IMAGE
 from tests.engines.hosts import Cluster, Host
 
 pytestmark = [pytest.mark.engine, pytest.mark.soak]
@@ -69,6 +74,54 @@ def test_a_replica_on_a_hanging_engine_moves_although_its_process_runs(hosts: Cl
     hosts.eventually(lambda: is_converged(runner), RECOVERY_TIMEOUT_S, "the deployment has converged")
     hosts.eventually_each_once(slots(1), RECOVERY_TIMEOUT_S, "the old container is gone")
     hosts.stays_each_once(slots(1), STEADY_S)
+
+
+def test_a_network_share_that_hangs_holds_up_only_what_uses_it(hosts: Cluster, tmp_path: Path) -> None:
+    def file(name: str, *volumes: str) -> dict[str, object]:
+        command = ["sh", "-c", "until rm /tmp/crash 2>/dev/null; do sleep 0.2; done; exit 1"]
+        service = {"image": IMAGE, "command": command, "volumes": volumes, "stop_grace_period": "0s"}
+        return {"name": name, "services": {"db": service}, "volumes": {"data": {}}}
+
+    def crash(id: str) -> str:
+        started_at = host.engine.started_at(id)
+        host.docker("exec", id, "touch", "/tmp/crash")
+        return started_at
+
+    (host,) = hosts.start_agents(1)
+    (share := tmp_path / "share").mkdir()
+    with (tmp_path / "log").open("wb") as log:
+        server = host.machine.spawn([sys.executable, fuse_share.__file__, str(share)], log)
+    hosts.eventually(lambda: str(share) in host.machine.run(["cat", "/proc/mounts"]), STEADY_S, "the share is mounted")
+    try:
+        hosts.deploy(host, file("shop", "data:/data"))
+        (db,) = host.running()
+        hosts.deploy(host, file("gallery", f"{share}/media:/media:ro"))
+        (gallery,) = (each for each in host.running() if each.id != db.id)
+        server.freeze()
+        for _ in range(work_threads.THREADS_PER_GROUP + 2):
+            assert "cannot check" not in str(
+                host.agent.run("deploy", str(hosts.write(file("new", "data:/data"))), "--dry-run")
+            )
+        crash(gallery.id)
+        before = crash(db.id)
+        hosts.eventually(lambda: host.engine.started_at(db.id) != before, TAKE_OVER_TIMEOUT_S, "db starts again")
+        cause = f"the file system of {share}/media does not answer"
+        hosts.eventually(
+            lambda: cause in " ".join(host.agent.run("status", "gallery").output.split()),
+            HANG_SEEN_TIMEOUT_S,
+            "the status names it",
+        )
+        assert f"the file system at {share} does not answer" in str(host.agent.ask("/v1/doctor"))
+        assert not host.agent.long_stalls_s()
+        host.agent.stop()
+        host.agent.start()
+        server.send(signal.SIGCONT)
+        hosts.eventually(lambda: len(host.running()) == 2, RECOVERY_TIMEOUT_S, "both run once the share is back")
+    finally:
+        server.send(signal.SIGCONT)
+        server.send(signal.SIGKILL)
+        server.wait(RECOVERY_TIMEOUT_S)
+        host.machine.run(["umount", "--lazy", "--no-canonicalize", str(share)])
 
 
 def test_an_agent_that_starts_on_a_full_disk_runs_its_replicas_and_rejoins_once_there_is_space(hosts: Cluster) -> None:

@@ -74,6 +74,10 @@ def disk(facts: HostFacts) -> Iterable[Finding]:
         remedy = "run 'gary doctor' as the user that runs the agent"
         yield Finding("disk", Severity.PROBLEM, f"cannot read {state_dir.path}: {state_dir.failure}", why, remedy)
         return
+    for point in state_dir.silent_shares:
+        why = "containers that mount a path in it cannot start, and its data cannot be checked, moved or saved"
+        remedy = "check its server and the network to it; the agent recovers automatically"
+        yield Finding("disk", Severity.WARNING, f"the file system at {point} does not answer", why, remedy)
     files = "" if state_dir.free_files is None else f" and {state_dir.free_files} inodes"
     what = f"{state_dir.path} has {format_bytes(state_dir.free_bytes)}{files} free"
     by_bytes = severity_of(state_dir.free_bytes, FREE_BYTES_LOW, FREE_BYTES_MIN)
