@@ -42,6 +42,7 @@ from gary.core.io.io_requests import (
     ContainerLoad,
     Dial,
     DiskFacts,
+    FindKeptState,
     FindOutsideWrites,
     FindRouteLimits,
     HostLoad,
@@ -564,6 +565,9 @@ class Driver:
                 self._answer(host, life, CANARY_S, number, IoFailure("down") if is_away else error)
             case InspectDisk():
                 self._answer(host, life, INSPECT_S, number, DiskFacts("the disk", FREE_BYTES_LOW))
+            case FindKeptState(deletes):
+                host.kept_state_until_s = None if deletes else host.kept_state_until_s
+                self._answer(host, life, 0.0, number, host.kept_state_until_s)
             case ListVolumes():
                 # Simulated volumes have no labels, and anonymous ones no names.
                 volumes = [Volume(name) for name in sorted(host.data.contents) if "/" not in name]

@@ -61,6 +61,7 @@ class Host:
     - ``volume_names``: the groups in the last ``KeepVolumeNames``.
     - ``lacks_btrfs``: the host cannot keep snapshots. ``fails_transfers``: other hosts cannot pull them.
     - ``free_disk_share``: how much of its disk is reported as free.
+    - ``kept_state_until_s``: when its state from before an upgrade expires, if it has one.
     - ``is_joining``: the operator is trying to join it to the cluster.
 
     Container engine:
@@ -148,6 +149,7 @@ class Host:
     data: HostData = field(default_factory=HostData)
     volume_names: tuple[GroupNames, ...] = ()
     lacks_btrfs: bool = False
+    kept_state_until_s: float | None = None
     free_disk_share: float = 0.5
     fails_transfers: bool = False
     is_joining: bool = False

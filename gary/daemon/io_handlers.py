@@ -48,6 +48,7 @@ HANDLERS: Final[Mapping[str, str]] = {
     "ProbePort": "connections.probe_port",
     # Containers, volumes and resources
     "InspectDisk": "resources.inspect_disk",
+    "FindKeptState": "resources.find_kept_state",
     "ListVolumes": "resources.list_volumes",
     "RemoveVolume": "resources.remove_volume",
     "MeasureUsage": "resources.measure_usage",

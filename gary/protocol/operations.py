@@ -197,6 +197,9 @@ VERSION: Operation[nodes.VersionReply] = Operation(
 NODES: Operation[nodes.NodesReply] = Operation("nodes", {_SOCKET | _NO_KEY: "nodes.nodes:nodes"}, "GET /v1/nodes")
 UPGRADE: Operation[nodes.UpgradeReply] = Operation("upgrade", {_SOCKET: "nodes.upgrade:upgrade"}, "GET /v1/upgrade")
 FINISH: Operation[nodes.UpgradeReply] = Operation("finish", {_SOCKET: "nodes.upgrade:finish"}, "POST /v1/upgrade")
+KEPT_STATE: Operation[nodes.KeptStateReply] = Operation(
+    "kept_state", {_NODE: "nodes.upgrade:kept_state"}, "", Field("delete", flag, False)
+)
 DOCTOR: Operation[diagnostics.DoctorReply] = Operation(
     "doctor", {_SOCKET: "doctor.examination:doctor"}, "GET /v1/doctor", traits=_ON_FULL_DISK
 )

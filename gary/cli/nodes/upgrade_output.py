@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from rich.console import RenderableType
 
+from gary.cli.output.cells import local_time
 from gary.cli.output.styles import node_label, styled_state
 from gary.cli.output.tables import TextTable
 
@@ -14,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def upgrade_table(answer: UpgradeReply) -> RenderableType:
-    table = TextTable("NAME", "STATUS", "GARY", "UPGRADED")
+    table = TextTable("NAME", "STATUS", "GARY", "UPGRADED", "OLD STATE KEPT UNTIL")
     for node in answer["nodes"]:
         upgraded = "yes" if node["is_upgraded"] else "no"
         table.add(
@@ -22,6 +23,7 @@ def upgrade_table(answer: UpgradeReply) -> RenderableType:
             styled_state(node["status"]),
             node["version"] or "?",
             upgraded,
+            "?" if node["error"] else local_time(node["kept_until"]),
         )
     return table
 
@@ -34,7 +36,7 @@ def upgrade_step(answer: UpgradeReply) -> str:
         return f"{len(nodes) - len(older)} of {len(nodes)} nodes are upgraded; still to upgrade: {', '.join(older)}"
     if answer["has_ended"]:
         return "the upgrade is finished"
-    return (
-        "all nodes are upgraded and can still be downgraded; 'gary upgrade --finish' enables the new features and "
-        "rules out a downgrade"
-    )
+    if any(node["kept_until"] for node in nodes):
+        return "all nodes are upgraded; when all works, delete the old state with 'gary upgrade --finish'"
+    errors = "; ".join(f"{node['name']}: {node['error']}" for node in nodes if node["error"])
+    return f"all nodes are upgraded, but some may still have the old state: {errors}"

@@ -106,6 +106,13 @@ class InspectDisk(IoRequest[DiskFacts]):
 
 
 @dataclass(frozen=True, slots=True)
+class FindKeptState(IoRequest[float | None]):
+    """Request for the Unix time at which the state from before an upgrade expires. None if there is none (left)."""
+
+    deletes: bool
+
+
+@dataclass(frozen=True, slots=True)
 class VolumesSeen:
     """The volumes on this host. ``found`` has the volumes by runtime, and ``failures`` the errors by runtime."""
 

@@ -10,6 +10,7 @@ from gary.core.host.host_checks import StartCanary
 from gary.core.io.fence_requests import FreezeContainer
 from gary.core.io.io_requests import (
     DiskFacts,
+    FindKeptState,
     FindOutsideWrites,
     InspectDisk,
     IoFailure,
@@ -35,6 +36,7 @@ from gary.runtime.base import (
     VolumeRuntime,
 )
 from gary.runtime.errors import EngineUnavailable, RuntimeFailure
+from gary.storage.kept_state import delete_kept_state, kept_until_s
 
 _handler = fails_with(RuntimeFailure)
 
@@ -48,6 +50,12 @@ class HostResources:
 
     async def inspect_disk(self, request: InspectDisk) -> DiskFacts:
         return await asyncio.to_thread(inspect_disk, self._state_dir)
+
+    @fails_with(OSError)
+    async def find_kept_state(self, request: FindKeptState) -> float | None:
+        if request.deletes:
+            await asyncio.to_thread(delete_kept_state, self._state_dir)
+        return await asyncio.to_thread(kept_until_s, self._state_dir)
 
     async def list_volumes(self, request: ListVolumes) -> VolumesSeen:
         found: dict[str, Sequence[Volume]] = {}

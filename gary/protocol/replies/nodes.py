@@ -85,7 +85,15 @@ class NodesReply(TypedDict):
     unseen_nodes: NotRequired[list[UnseenNode]]
 
 
-class NodeVersion(TypedDict):
+class KeptStateReply(TypedDict):
+    """``kept_until``: when the node deletes its state from before an upgrade, or None if it has none."""
+
+    kept_until: float | None
+
+
+class NodeVersion(KeptStateReply):
+    """``error``: why ``kept_until`` is unknown, or empty."""
+
     node: str
     name: str
     status: str
@@ -93,10 +101,12 @@ class NodeVersion(TypedDict):
     format: int
     self: bool
     is_upgraded: bool
+    error: str
 
 
 class UpgradeReply(TypedDict):
-    settled: int
+    """``has_ended``: all nodes are upgraded, and none has kept its old state."""
+
     format: int
     has_ended: bool
     nodes: list[NodeVersion]

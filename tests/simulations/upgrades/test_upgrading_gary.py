@@ -60,6 +60,39 @@ def test_a_node_on_an_older_version_of_the_same_format_is_listed_and_prevents_th
     assert "n2 runs Gary 0.17.0" in refusal(cluster, first, "finish", {})
 
 
+def test_the_kept_state_is_deleted_by_leaving_or_by_the_finish_which_names_a_node_that_it_cannot_reach() -> None:
+    cluster = Cluster(4, seed=1)
+    cluster.form()
+    cluster.run(2.0)
+    first, _, down, leaving = cluster.hosts
+    for host in cluster.hosts:
+        host.kept_state_until_s = 2e9
+    shown = cluster.answer(first, "upgrade")
+    assert ([node["kept_until"] for node in shown["nodes"]], shown["has_ended"]) == ([2e9] * 4, False)
+
+    cluster.answer(leaving, "leave")
+    cluster.kill(down)
+    cluster.run(20.0)
+    assert "on n2 (it is down)" in str(cluster.command(first, "finish", {}).error)
+    assert [host.kept_state_until_s for host in cluster.hosts] == [None, None, 2e9, None]
+    cluster.start(down)
+    cluster.run(20.0)
+    assert (cluster.answer(first, "finish")["has_ended"], down.kept_state_until_s) == (True, None)
+
+
+def test_a_node_that_has_not_returned_after_all_agents_restarted_prevents_the_finish() -> None:
+    cluster = Cluster(2, seed=1)
+    cluster.form()
+    cluster.run(20.0)
+    first, second = cluster.hosts
+    first.kept_state_until_s = 2e9
+    cluster.kill(second)
+    cluster.restart(first)
+    cluster.run(20.0)
+    assert "n1 runs Gary (unknown version) and is dead" in refusal(cluster, first, "finish", {})
+    assert first.kept_state_until_s
+
+
 @pytest.mark.parametrize(
     ("versions", "upgraded"),
     [

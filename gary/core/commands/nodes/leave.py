@@ -16,6 +16,7 @@ from gary.core.deployments.documents.promises import Promise
 from gary.core.deployments.scheduling.grades import Grade
 from gary.core.deployments.scheduling.suitability import refusal_to_take
 from gary.core.deployments.volumes.home_records import release
+from gary.core.io.io_requests import FindKeptState
 from gary.core.replication.failover.records import LiveStage
 from gary.core.replication.home.successors import best_holder
 from gary.core.tasks import Cancelled, TimedOut, wait_for
@@ -61,6 +62,7 @@ async def leave(here: CommandedNode, command: Command[Progress]) -> LeaveReply:
         _remove_drills(here, command)
     try:
         await _wait_until_empty(here, command, handovers)
+        await here.tasks.io(FindKeptState(deletes=True))
     except (CommandError, Cancelled):
         _set_leaving(here, is_leaving=False)
         raise
