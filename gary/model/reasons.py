@@ -26,6 +26,7 @@ STOPPED: Final = "the service was stopped"
 """The stored reason of a withdrawn promise whose container is gone after ``gary stop``. It must never change either."""
 STOPPED_BY_HAND: Final = "the container was stopped by hand"
 """The stored reason of a container that stays stopped after ``docker stop``. It must never change either."""
+RESTARTING: Final = "restarting"
 NO_SUBNET: Final = "no subnet is left in the network "
 """Precedes the network's name at the end of a stored reason. It must never change either."""
 
@@ -38,6 +39,8 @@ class ReasonCode(StrEnum):
     """The container runs and is not healthy yet. Stored only if a ``service_started`` dependency needs it, or if
     the container has data and was restarted or fails its health check.
     """
+    RESTARTING = "restarting"
+    """The run that was healthy has ended, and the next one is not healthy yet."""
     UNHEALTHY = "unhealthy"
     PAUSED = "paused"
     COMPLETED = "completed"
@@ -93,6 +96,8 @@ def code_of(reason: str) -> ReasonCode:
         return _EXACT[reason]
     if reason.startswith(frozen_text.EXITED):
         return ReasonCode.EXITED
+    if reason == RESTARTING or reason.startswith(f"{RESTARTING} after "):
+        return ReasonCode.RESTARTING
     if reason.startswith(frozen_text.NOT_UPDATED):
         return ReasonCode.NOT_UPDATED
     if reason.startswith(DATA_MISSING):
@@ -121,7 +126,7 @@ def full_network_in(reason: str) -> str:
 
 def exit_code_of(reason: str) -> int | None:
     """Return the exit code in a reason made by ``exited``, or None if it has none."""
-    found = re.match(rf"{frozen_text.EXITED}code ([0-9]{{1,3}})\b", reason)
+    found = re.match(rf"(?:{RESTARTING} after )?{frozen_text.EXITED}code ([0-9]{{1,3}})\b", reason)
     return int(found[1]) if found else None
 
 
@@ -129,6 +134,11 @@ def exited(exit_code: int | None, detail: str = "") -> str:
     """Return the stored reason for a container that exited."""
     code = "an unknown code" if exit_code is None else f"code {exit_code}"
     return frozen_text.EXITED + code + (f": {detail}" if detail else "")
+
+
+def restarting_after(cause: str) -> str:
+    """Return the stored reason of a replica that has been healthy, and is started again."""
+    return f"{RESTARTING} after {cause}"
 
 
 def waiting_for(awaited: str) -> str:

@@ -64,14 +64,15 @@ def print_changes(
     answer: DeployReply, as_json: bool, *, dry_run: bool, warned: Collection[str] = (), with_members: bool = False
 ) -> None:
     """``warned``: the lines of ``warn_before_change``, which are not repeated."""
-    from gary.cli.deploy.plan_output import change_lines, failover_warnings, tie_lines, warning_lines
+    from gary.cli.deploy.plan_output import build_lines, change_lines, failover_warnings, tie_lines, warning_lines
 
     if as_json:
         lowered = failover_warnings(answer)
         print_json({**answer, "warnings": [*lowered, *answer["warnings"]]} if lowered else answer)
         return
-    lines = change_lines(answer["changes"])
-    verb = "would be " if dry_run else ""
+    certain = change_lines(answer["changes"])
+    lines = [*certain, *build_lines(answer)]
+    verb = "" if not dry_run else "would be " if certain else "may be "
     outcome = f"{verb}{'created' if answer['created'] else 'changed'}"
     print_stdout(f"{answer['name']}: {outcome if lines else 'nothing to change'}")
     for line in lines:
@@ -165,7 +166,8 @@ def wait_and_report(
     if verdict_word(status) == "stopped" and not as_json:
         print_stdout(f"{name}: stopped; to start it, run: {shell_command('gary start {}', name)}")
     elif not as_json:
-        print_stdout(f"{subject}: whole, {counts} after {waited_s + time.monotonic() - started:.1f} s")
+        outcome = "whole" if status["state"] == "whole" else "deployed"
+        print_stdout(f"{subject}: {outcome}, {counts} after {waited_s + time.monotonic() - started:.1f} s")
         print_stdout(*(f"  {line}" for line in published_lines(client, name, status)))
 
 

@@ -114,9 +114,7 @@ class DeployWatch:
 
 
 def _is_deployed(status: StatusReply) -> bool:
-    """Whether the deployment is whole, apart from scheduled runs. A deploy does not wait for those."""
-    codes = {row["code"] for row in status["problems"]}
-    return status["state"] == "whole" or (status["converged"] and codes == {ProblemCode.RUN_OVERDUE})
+    return status["state"] == "whole" or status.get("is_deployed", False)
 
 
 def _jobs(status: StatusReply, progress: str) -> list[SlotRow]:

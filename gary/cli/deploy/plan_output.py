@@ -20,6 +20,13 @@ def change_lines(changes: Sequence[ChangeRow]) -> list[str]:
     return lines
 
 
+def build_lines(answer: DeployReply) -> list[str]:
+    """Return a line for each service that only a build would tell about (``?``), because a dry run builds nothing."""
+    added = {row["service"] for row in answer["changes"] if row["action"] == "add"}
+    names = (name for name in answer.get("to_build", ()) if name not in added)
+    return [f"? {name}: its image would be built, and the service updated if the image differs" for name in names]
+
+
 def tie_lines(answer: DeployReply) -> list[str]:
     """Return which services run on one host, and why."""
     lines = []

@@ -89,8 +89,7 @@ def _run_builds(
     if not dry_run:
         return building.build_all(wanted, spec, docker, is_verbose=is_verbose)
     for build, platforms in wanted.items():
-        plan = f"{build.image} would be built for {', '.join(platforms) or 'this machine'}"
-        print_stderr(f"{plan}; {build.service} would be updated if the image changes")
+        print_stderr(f"{build.image} would be built for {', '.join(platforms) or 'this machine'}")
     return {}
 
 

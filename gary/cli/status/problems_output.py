@@ -62,7 +62,9 @@ def _has_no_section(row: ProblemRow) -> bool:
 
 
 def replica_warnings(answer: Verdict) -> list[str]:
-    return [f"warning: {_with_fix(row)}" for row in answer["other_problems"] if _has_no_section(row)]
+    """Return the warnings after a deploy that has succeeded, including the problems that it has not caused."""
+    rows = (*answer["problems"], *filter(_has_no_section, answer["other_problems"]))
+    return [f"warning: {_with_fix(row)}" for row in rows]
 
 
 def other_lines(summary: SummaryReply) -> list[str]:

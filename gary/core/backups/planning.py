@@ -74,7 +74,8 @@ def obstacle(state: State) -> str:
 def would_interrupt_start(state: State, view: ClusterView) -> bool:
     """Whether a backup would stop a container that is not healthy yet, and may be initializing or recovering data."""
     return any(
-        promise.reason_code is ReasonCode.STARTED or (promise.state is PromiseState.STARTING and not promise.reason)
+        promise.reason_code in (ReasonCode.STARTED, ReasonCode.RESTARTING)
+        or (promise.state is PromiseState.STARTING and not promise.reason)
         for slot in state.current_replicas
         if not method_of(state, slot).live
         for promise in live_promises(state, view, slot)

@@ -65,6 +65,9 @@ def _try_deploy(router: Router, name: str, arguments: Mapping[str, Any], cargo: 
         answer["images"] = [{"name": image, "origin": pinned[image]} for image in sorted(pinned)]
     if any("pin" not in added for added in resolved["services"].values()):
         answer["has_unresolved_images"] = True
+    if is_dry_run and cargo.built:
+        built = (name for name, entry in spec["services"].items() if entry.get("image") in cargo.built)
+        answer["to_build"] = sorted(name for name in built if name not in cargo.kept)
     if "moved_tags" in resolved:
         answer["moved_tags"] = resolved["moved_tags"]
     return with_network_remarks(answer, spec, present)

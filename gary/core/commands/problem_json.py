@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.replication.group_json import GroupJson
 from gary.core.commands.replication.survey import Survey
-from gary.core.commands.replies.convergence import is_converged
+from gary.core.commands.replies.convergence import is_converged, is_deployed, unavailable_services
 from gary.core.commands.replies.status_json import claim_commands
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
@@ -36,7 +36,8 @@ def verdict(here: CommandedNode, deployment: Deployment, surveys: Sequence[Surve
     degrading, others = [each for each in found if each.degrades], [each for each in found if not each.degrades]
     may_be_outdated = not deployment.sync.is_synced and not state.is_shared_resource
     awaits_replication = bool(surveys) and awaits_restart(state, here.cluster.alive)
-    converged = is_converged(state, deployment.view()) and not may_be_outdated and not awaits_replication
+    view, is_settled = deployment.view(), not may_be_outdated and not awaits_replication
+    converged = is_converged(state, view) and is_settled
     overall = "degraded" if degrading else "whole" if converged else "converging"
     reply: Verdict = {
         "state": overall,
@@ -46,6 +47,10 @@ def verdict(here: CommandedNode, deployment: Deployment, surveys: Sequence[Surve
         "problems": [_row(problem, names) for problem in degrading[:PROBLEMS_MAX]],
         "other_problems": [_row(problem, names) for problem in others[:PROBLEMS_MAX]],
     }
+    if overall != "whole" and is_settled and is_deployed(state, view, degrading):
+        reply["is_deployed"] = True
+    if degrading and (unavailable := unavailable_services(state, view)):
+        reply["unavailable"] = unavailable
     if state.drill:
         reply["is_drill"] = True
     return reply

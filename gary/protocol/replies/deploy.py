@@ -111,6 +111,8 @@ class DeployDetails(TypedDict, total=False):
     moved_tags: list[MovedTag]
     has_large_files: bool
     has_unresolved_images: bool
+    # In a dry run: the services whose images the deploy would build, so that they may change too
+    to_build: list[str]
 
 
 @final

@@ -20,6 +20,8 @@ class Verdict(WithProblems):
     """``state`` is ``whole``, ``converging`` or ``degraded``. ``problems`` are the causes of ``degraded``.
 
     ``verdict`` is the word for people: the state, or ``stopped``. ``needs_attention``: it has a problem of any kind.
+    ``is_deployed``: it is not whole, but a deploy need not wait for the rest. ``unavailable``: the services of a
+    degraded application that have no healthy replica.
     """
 
     state: str
@@ -27,6 +29,8 @@ class Verdict(WithProblems):
     needs_attention: NotRequired[bool]
     converged: bool
     other_problems: list[ProblemRow]
+    is_deployed: NotRequired[bool]
+    unavailable: NotRequired[list[str]]
     is_drill: NotRequired[bool]
 
 

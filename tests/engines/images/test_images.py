@@ -118,6 +118,7 @@ def test_without_buildx_a_built_image_runs_on_all_hosts_and_a_failed_build_chang
     placed = hosts.placed(both)
     assert page_at(second) == ["page", "one"]
 
+    assert "classic: may be changed\n  ? web: its image would be built" in project.deploy("two", "--dry-run")
     assert "nothing to change" in project.deploy("two", "--no-build")
     assert "Dockerfile:6; nothing was deployed" in project.deploy("wrong", exit_code=1)
     assert hosts.placed(both) == placed

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from gary.core.commands.doctor.findings import Finding, Severity
 from gary.model.problem_codes import ProblemCode, kind_of
+from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
     from gary.core.commands.doctor.facts import HostFacts, NamedVerdict
@@ -39,6 +40,12 @@ def losses(facts: HostFacts) -> Iterable[Finding]:
 def application_findings(summaries: Iterable[NamedVerdict]) -> Iterable[Finding]:
     """Report the problems in rows of ``gary ps``."""
     for summary in (each for each in summaries if not each.get("is_drill")):
+        for service in summary.get("unavailable", ()):
+            what, fix = (
+                f"{summary['name']}/{service} has no healthy replica",
+                shell_command("see: gary status {}", summary["name"]),
+            )
+            yield Finding("applications", Severity.PROBLEM, what, "the service does not work until one is healthy", fix)
         for degrades, rows in ((True, summary["problems"]), (False, summary["other_problems"])):
             for row in rows:
                 kind, title = kind_of(row["code"], degrades=degrades), row.get("title")

@@ -102,14 +102,11 @@ def _promise_row(state: State, promise: Promise, names: Naming, reports: Mapping
     reason = promise.reason or node_report.get("reasons", {}).get(promise.slot, "")
     reason = node_report.get("restoring", {}).get(promise.slot) or reason
     restarts = node_report.get("restarts", {}).get(promise.slot, 0)
-    keeps_exiting = exit_code_of(reason) == 0 and (restarts > 1 or promise.state is PromiseState.FAILING)
+    is_repeated = promise.state is PromiseState.FAILING or (restarts > 1 and not promise.is_restarting)
+    keeps_exiting = exit_code_of(reason) == 0 and is_repeated
     shown, code = PromiseState.STARTING if promise.reason_code is ReasonCode.STARTED else promise.state, code_of(reason)
     if shown is PromiseState.HEALTHY and code in (ReasonCode.EXITED, ReasonCode.UNHEALTHY):
-        # One crash does not change the promise.
-        if container is not None and container["state"] == ContainerState.RUNNING.value:
-            reason = f"restarted after {reason}"
-        else:
-            shown = PromiseState.STARTING
+        reason = f"restarted after {reason}"
     errors = (error for error in _node_errors(state, promise, node_report) if error not in reason)
     reasons = (reason, job_json.hint(state, promise) if keeps_exiting else "", *errors)
     return {

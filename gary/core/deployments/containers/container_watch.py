@@ -12,7 +12,14 @@ from gary.core.deployments.containers.reconciler import (
     may_have_been_shut_down,
     promised_container,
 )
-from gary.core.deployments.containers.restart_backoff import RestartState, has_crashed, observe, reset, settles_at_s
+from gary.core.deployments.containers.restart_backoff import (
+    RestartState,
+    has_crashed,
+    observe,
+    reset,
+    run_id,
+    settles_at_s,
+)
 from gary.core.deployments.containers.resting_slots import DueSlots
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.fact_values import REASON_LENGTH_MAX
@@ -156,10 +163,12 @@ class ContainerWatch:
         }
         for container in containers.get(slot, ()):
             policy = policies.get(container.labels.fingerprint)
-            is_stopped = self._operations.was_stopped(container)
-            if policy is not None and not is_stopped and (reason := failure_of(container, policy)):
+            tried = self._restart_states.get(slot, RestartState())
+            if self._operations.was_stopped(container) or (tried.is_recycled and tried.counted == run_id(container)):
+                continue
+            if policy is not None and (reason := failure_of(container, policy)):
                 yield container, reason
-            elif not is_stopped and (tried := self._restart_states.get(slot)) and tried.is_timed_out:
+            elif tried.is_timed_out:
                 yield container, tried.reason
 
 

@@ -7,7 +7,7 @@ from gary.core.deployments.documents.promises import Promise
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.generation_clocks import is_same_version
 from gary.core.deployments.updates.choose_settings import wanted_fingerprint
-from gary.model.identity import service_of
+from gary.model.identity import Slot, service_of
 
 
 def crash_loop_of(state: State, promise: Promise) -> CrashLoop | None:
@@ -30,6 +30,35 @@ def failed_services(state: State) -> set[str]:
             if is_update or (holders and crash_loop_of(state, holders[0]) is loop):
                 failed.add(service_of(loop.slot))
     return failed
+
+
+def untouched_services(state: State) -> set[str]:
+    """Return the services that the last deploy has left as they were. One that has changed nothing retries them all."""
+    if (effective := state.effective) is None:
+        return set()
+    earlier = (each for each in state.specs if each.order < effective.order and not is_same_version(each, effective))
+    before = max(earlier, key=lambda generation: generation.order, default=None)
+    if before is None or before.instance != effective.instance:
+        return set()
+    fingerprints, replicas = state.versions.fingerprints, {s.name: s.replicas for s in state.specs[before].services}
+    alike = {name for name in state.services if fingerprints.get((before, name)) == fingerprints[effective, name]}
+    untouched = {name for name in alike if replicas[name] == state.services[name].replicas}
+    return set() if untouched == state.services.keys() == replicas.keys() else untouched
+
+
+def inherited_loops(state: State) -> set[Slot]:
+    """Return the slots that were in a crash loop before the last deploy, which has not changed their service."""
+    loops = [each for each in state.crash_loops.values() if not each.is_over]
+    if not loops or state.effective is None:
+        return set()
+    untouched = untouched_services(state)
+    return {
+        loop.slot
+        for loop in loops
+        if service_of(loop.slot) in untouched and loop.fingerprint == wanted_fingerprint(state, loop.slot)
+        if not is_same_version(loop.generation, state.effective)
+        if any(promise.once_healthy for promise in state.by_slot.get(loop.slot, ()))
+    }
 
 
 def unsteady_versions(state: State, wall_s: float) -> set[str]:

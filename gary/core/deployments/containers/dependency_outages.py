@@ -226,6 +226,6 @@ def _promise_stage(view: ClusterView, promise: Promise) -> _Stage:
         return _Stage.DOWN
     if promise.boot_epoch < view.host_epoch(promise.node):
         return _Stage.ON_ITS_WAY
-    if promise.reason_code is ReasonCode.STARTED:
+    if promise.reason_code is ReasonCode.STARTED or promise.is_restarting:
         return _Stage.STARTED
     return _Stage.UP if promise.state is PromiseState.HEALTHY else _Stage.ON_ITS_WAY

@@ -21,7 +21,6 @@ from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import LeaseState, MemberNode
-from gary.core.deployments.scheduling.handover import EXITED
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.model.identity import DeploymentId, Generation, Slot, service_of
 from gary.model.reasons import STOPPED_BY_HAND, ReasonCode
@@ -95,7 +94,7 @@ class ManualStops:
         if promise.reason_code is ReasonCode.STOPPED_BY_HAND:
             self._begin(state, slot, promise.generation, -math.inf)
         elif container is not None and (
-            (promise.state is not PromiseState.HEALTHY and promise.reason != EXITED)
+            (promise.state is not PromiseState.HEALTHY and promise.reason_code is not ReasonCode.RESTARTING)
             or (container.labels.wiring and self._operations.attachments(state, slot, service).outdates(container))
         ):
             self._in_doubt[slot] = run_id(container), self._node.clock.now + service.stop_grace_period_s + KILL_S

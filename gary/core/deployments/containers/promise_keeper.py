@@ -280,7 +280,7 @@ class PromiseKeeper:
             if found.code is ObstacleCode.NO_RANGE and found.reason != promise.reason:
                 self._node.events.tell("network", found.reason, deployment=state.name, slot=promise.slot)
             return _with_obstacle(replace(stated, state=PromiseState.STARTING) if needs_start else stated, found)
-        if stated.state is not PromiseState.STARTING:
+        if stated.state is not PromiseState.STARTING or stated.is_restarting:
             return stated
         has_started = container is not None and container.state is not ContainerState.CREATED
         return replace(

@@ -126,8 +126,9 @@ def failure_of(container: Container, policy: RestartPolicy) -> str:
 def outcome(promise: Promise, container: Container | None, restart_state: RestartState, now: float) -> Promise:
     """Return ``promise`` with the state (starting, healthy or failing) that follows from its container.
 
-    A slot becomes failing only after repeated failures or a long restart delay, and healthy again only after its
-    container stays up. So a flapping container does not cause a write to the document at each restart.
+    Health belongs to one run of a container, so a slot is starting again after any restart. It becomes failing after
+    repeated failures or a long restart delay, and then healthy only after its container stays up. So a flapping
+    container does not cause a write to the document at each restart.
     """
     if promise.reason_code is ReasonCode.DATA_MISSING:  # Its obstacle gives that reason again while it holds.
         promise = replace(promise, state=PromiseState.STARTING, yielding=False, reason="")
@@ -135,7 +136,7 @@ def outcome(promise: Promise, container: Container | None, restart_state: Restar
         # A failing slot gets no traffic. It is not replaced, because ``yielding`` is not set.
         return replace(promise, state=PromiseState.FAILING, reason=frozen_text.PAUSED)
     if container is not None and restart_state.is_spared:
-        return _not_healthy_yet(promise, container, restart_state)
+        return _not_healthy_yet(_without_old_health(promise, container), container, restart_state)
     if promise.reason_code.is_by_operator or promise.is_slow_to_start:
         promise = replace(promise, state=PromiseState.STARTING, reason="")
     if restart_state.completed:
@@ -152,13 +153,24 @@ def outcome(promise: Promise, container: Container | None, restart_state: Restar
         )
         if is_healthy and (restart_state.failures == 0 or has_settled):
             return _healthy(promise, container.warning[:REASON_LENGTH_MAX])
-        return promise
+        # An engine that restarts without its containers checks their health anew.
+        return promise if restart_state.healthy_run == run_id(container) else _without_old_health(promise, container)
     if restart_state.failures >= FAILURES_TO_FAIL or restart_state.retry_at_s > now + STEADY_S:
         failing = _failing(promise, restart_state, restart_state.reason)
         # A move would delete the files of a container that a stop or a restart has kept.
         is_kept = container is not None and container.state is ContainerState.CREATED and container.started_at_s > 0
         return replace(failing, yielding=promise.yielding) if is_kept else failing
-    return promise
+    return _without_old_health(promise, container)
+
+
+def _without_old_health(promise: Promise, container: Container | None) -> Promise:
+    """Return ``promise`` as restarting if it was healthy in a run that has ended."""
+    if promise.state is not PromiseState.HEALTHY and not promise.is_restarting:
+        return promise
+    reason = promise.reason if promise.is_restarting else reasons.RESTARTING
+    if container is not None and container.state is ContainerState.EXITED:
+        reason = reasons.restarting_after(reasons.exited(container.exit_code, container.reason))[:REASON_LENGTH_MAX]
+    return replace(promise, state=PromiseState.STARTING, reason=reason)
 
 
 def _not_healthy_yet(promise: Promise, container: Container, restart_state: RestartState) -> Promise:
@@ -166,9 +178,6 @@ def _not_healthy_yet(promise: Promise, container: Container, restart_state: Rest
     if container.health is Health.UNHEALTHY or promise.is_slow_to_start:
         yielding = restart_state.failures >= FAILURES_TO_YIELD
         return replace(promise, state=PromiseState.FAILING, yielding=yielding, reason=frozen_text.STARTED)
-    if promise.state is PromiseState.HEALTHY and (restart_state.counted or restart_state.healthy_run):
-        # As after any single exit, the slot keeps its traffic. Only the deployment is not whole.
-        return replace(promise, reason=frozen_text.STARTED)
     is_resumed = promise.reason_code.is_by_operator
     return replace(promise, state=PromiseState.STARTING, reason="") if is_resumed else promise
 

@@ -20,7 +20,10 @@ BACKOFF_S_MAX = 300.0
 """The limit for doubling the restart delay. A configured delay that is already longer is used as it is."""
 DELAY_S_MIN = 0.1
 STEADY_S = 10.0
-"""The failure count is reset once a container has been healthy this long, or as long as its last backoff."""
+"""The failure count is reset once a container has been healthy this long, or as long as its last backoff.
+
+Under ``restart: always``, an exit with code 0 after a run of this length is no failure. Docker resets its backoff then.
+"""
 SHUTDOWN_S = 15.0
 """An engine that is shutting down stops its containers first, and may still answer for this long."""
 
@@ -54,11 +57,15 @@ class RestartState:
     is_timed_out: bool = False
     """The run has exceeded the job's timeout, so its container must be stopped."""
     healthy_run: str = ""
-    """The last ``run_id`` of a container with data that this agent has seen healthy."""
+    """The last ``run_id`` that this agent has seen healthy."""
     is_spared: bool = False
     """The container has data and runs, and has not been healthy in this run. A failed health check does not count."""
     was_well_s: float = 0.0
     """The longest healthy time in this run that has ended. A failed check may be doubted before it counts."""
+    is_recycled: bool = False
+    """The last run has exited with 0 in order to be restarted."""
+    earlier_well_s: float = 0.0
+    """The healthy time of such runs, until the next one is healthy and continues it."""
 
     def well_s(self, now: float) -> float:
         """Return the longest time for which the running container has been healthy."""
@@ -85,6 +92,8 @@ def failed(
         running="",
         restarts=restart_state.restarts + 1,
         attempts=restart_state.attempts + 1,
+        is_recycled=False,
+        earlier_well_s=0.0,
     )
 
 
@@ -109,7 +118,8 @@ def observe(
         if container.is_paused:
             return replace(restart_state, well_since_s=math.inf)
         if container.health in (Health.NONE, Health.HEALTHY):
-            return replace(restart_state, well_since_s=min(restart_state.well_since_s, now))
+            well_since_s = min(restart_state.well_since_s, now - restart_state.earlier_well_s)
+            return replace(restart_state, well_since_s=well_since_s, earlier_well_s=0.0)
         restart_state = replace(restart_state, well_since_s=math.inf, was_well_s=restart_state.well_s(now))
         if (
             container.health is Health.STARTING
@@ -130,10 +140,20 @@ def observe(
         reason = "" if is_done else reasons.exited(container.exit_code, container.reason)
         return replace(restart_state, counted=run, running="", completed=True, reason=reason)
     exited = failed(restart_state, policy, reasons.exited(container.exit_code, container.reason), now, container=run)
+    if clean and _has_worked(restart_state, container):
+        well_s = restart_state.well_s(now)
+        return replace(exited, failures=0, retry_at_s=now, reason="", is_recycled=True, earlier_well_s=well_s)
     if restart_state.running == run and _is_steady(restart_state, policy, now):
         # The container was healthy for a while, so restart it without a delay.
         return replace(exited, retry_at_s=now)
     return exited
+
+
+def _has_worked(restart_state: RestartState, container: Container) -> bool:
+    """Whether the run that has ended was long enough, and has been healthy if this agent has watched it."""
+    run = run_id(container)
+    was_healthy = restart_state.healthy_run == run or restart_state.running != run
+    return was_healthy and container.finished_at_s - container.started_at_s >= STEADY_S
 
 
 def has_crashed(before: RestartState, after: RestartState, container: Container | None) -> bool:
@@ -169,16 +189,16 @@ def engine_lost(restart_state: RestartState, away_since_s: float) -> RestartStat
 
 
 def _with_first_health(restart_state: RestartState, container: Container | None, *, has_data: bool) -> RestartState:
-    """Spare a container with data until it is healthy, because it may be initializing or recovering that data.
+    """Note a healthy run. Until then spare a container with data, because it may be initializing or recovering them.
 
     This holds for each run, because it may follow a crash. A restarted agent does not know whether a run has been
     healthy, and spares it too (rule 5).
     """
-    if not has_data or container is None or container.state is not ContainerState.RUNNING:
+    if container is None or container.state is not ContainerState.RUNNING:
         return replace(restart_state, is_spared=False) if restart_state.is_spared else restart_state
     run = run_id(container)
     healthy_run = run if container.health in (Health.NONE, Health.HEALTHY) else restart_state.healthy_run
-    return replace(restart_state, healthy_run=healthy_run, is_spared=healthy_run != run)
+    return replace(restart_state, healthy_run=healthy_run, is_spared=has_data and healthy_run != run)
 
 
 def _without_old_failures(restart_state: RestartState, policy: RestartPolicy, now: float) -> RestartState:
@@ -217,5 +237,7 @@ def settles_at_s(restart_state: RestartState, *, once_healthy: bool = False) -> 
     A container that keeps failing must prove itself. One failure of a slot that was ``once_healthy``, as in a restart
     of its engine, says nothing about the container, and clients wait meanwhile.
     """
+    if restart_state.is_recycled:
+        return restart_state.since_s
     is_trusted = restart_state.failures == 0 or (restart_state.failures == 1 and once_healthy)
     return restart_state.since_s + (SETTLE_S if is_trusted else STEADY_S)

@@ -63,6 +63,16 @@ class Promise:
         return self.state is PromiseState.FAILING and self.reason_code is ReasonCode.STARTED
 
     @property
+    def is_restarting(self) -> bool:
+        """Whether a replica that has been healthy is expected back in a moment. It gets no traffic meanwhile."""
+        return self.state is PromiseState.STARTING and self.once_healthy and self.reason_code is ReasonCode.RESTARTING
+
+    @property
+    def is_working(self) -> bool:
+        """Whether the replica is healthy or restarting, so that an update must not give up its container lightly."""
+        return self.state is PromiseState.HEALTHY or self.is_restarting
+
+    @property
     def has_failed_to_start(self) -> bool:
         """Whether the slot is failing, and nothing shows that its program has ever run."""
         has_run = self.once_healthy or self.reason_code in (ReasonCode.EXITED, ReasonCode.UNHEALTHY, ReasonCode.STARTED)

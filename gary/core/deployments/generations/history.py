@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Container
 from typing import Final
 
-from gary.core.deployments.containers.crash_loops import failed_services, unsteady_versions
+from gary.core.deployments.containers.crash_loops import failed_services, unsteady_versions, untouched_services
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
@@ -58,7 +58,10 @@ def add_generation(
     if spec.services:
         ended = Outcome.UNKNOWN if state.effective is None else current_outcome(state, view, is_replaced=True)
         done = done_jobs or still_done(state, cause.action, spec, named)
-        rows, is_unsteady = summary(state.spec, spec), bool(unsteady_versions(state, cause.at_s))
+        rows, is_unsteady = (
+            summary(state.spec, spec),
+            bool(unsteady_versions(state, cause.at_s) or failed_services(state)),
+        )
         draft.record_history(HistoryRecord(generation, cause, rows, state.effective, ended, done, is_unsteady))
     if state.spec is not None:
         for record in adjustments_by(
@@ -101,7 +104,7 @@ def current_outcome(state: State, view: ClusterView, *, is_replaced: bool = Fals
     }
     if (
         state.updates.failed
-        or failed_services(state)
+        or (failed_services(state) - untouched_services(state))
         or any(own and all(_has_failed(state, p) for p in own) for own in current.values())
     ):
         return Outcome.FAILED

@@ -164,7 +164,7 @@ def _is_starting(state: State, promise: Promise) -> bool:
     if promise.state is PromiseState.FAILING:
         return not promise.reason_code.is_by_operator and state.exits.status_of(promise) is None
     is_near = promise.reason_code in (ReasonCode.NONE, ReasonCode.STARTED) or promise.reason == NO_LEASE
-    return promise.state is PromiseState.STARTING and is_near
+    return promise.is_restarting or (promise.state is PromiseState.STARTING and is_near)
 
 
 # Endpoints in shared networks

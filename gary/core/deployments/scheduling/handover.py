@@ -34,11 +34,11 @@ from gary.core.deployments.updates.choose_settings import is_job
 from gary.core.deployments.volumes.data_places import is_abandoned, stored_data
 from gary.core.deployments.volumes.home_nodes import group_of, home_of, is_stateful, may_adopt, places
 from gary.model.identity import Slot, service_of, slot_order
+from gary.model.reasons import RESTARTING
 from gary.runtime.base import Container, ContainerState
 from gary.spec.caches import is_cache
 
 SHUTTING_DOWN = "the host is shutting down"
-EXITED = "the container is stopping or has exited, and the container engine has not reported it yet"
 RECONNECTING = "restarting, because the container whose network it uses has restarted"
 
 
@@ -210,7 +210,7 @@ class SlotHandovers:
         elif slot in self._exited and serves(stated):
             # The outdated listing may have made the slot healthy just now, which would let an update continue.
             was_healthy = (known := state.promise(stated.node, slot)) is not None and known.once_healthy
-            stated = replace(stated, state=PromiseState.STARTING, once_healthy=was_healthy, reason=EXITED)
+            stated = replace(stated, state=PromiseState.STARTING, once_healthy=was_healthy, reason=RESTARTING)
         elif slot in self.reconnecting and stated.state is PromiseState.HEALTHY:
             stated = replace(stated, state=PromiseState.STARTING, reason=RECONNECTING)
         has_data = (slot in self.anonymous or slot in self._caches) and (slot in self._written or stated.once_healthy)

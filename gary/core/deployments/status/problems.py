@@ -12,7 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from gary.core.deployments.backups.backup_history import backup_of, is_in_future, is_overdue, last_record
-from gary.core.deployments.containers.crash_loops import crash_loop_of
+from gary.core.deployments.containers.crash_loops import crash_loop_of, untouched_services
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.drills.drill_records import last_drills
@@ -65,7 +65,7 @@ class Problem:
     """``node`` is empty if no host is at fault. ``code`` is a ``ProblemCode``, or the name of a ``HostFault``.
 
     ``title`` says what is wrong, if there is more to say than that the application is degraded. ``item``: the
-    replica without a node, the domain, or the service that is not spread, or whose job or update has failed.
+    replica that fails or has no node, the domain, or the service that is not spread, or whose job or update has failed.
     """
 
     node: NodeId
@@ -398,7 +398,7 @@ def _of_replica(state: State, view: ClusterView, assignment: SlotAssignment) -> 
         )
     elif holder.state is PromiseState.FAILING and not _has_finding(state, holder):
         cause = f"{service_of(slot)} is failing" + (f": {describe(holder.reason)}" if holder.reason else "")
-        yield Problem(holder.node, ProblemCode.REPLICA_FAILING, cause, _see_status(state))
+        yield Problem(holder.node, ProblemCode.REPLICA_FAILING, cause, _see_status(state), item=slot)
 
 
 def _of_crash_loops(state: State, assignments: Iterable[SlotAssignment]) -> Iterator[Problem]:
@@ -406,9 +406,9 @@ def _of_crash_loops(state: State, assignments: Iterable[SlotAssignment]) -> Iter
         if each.holder is not None and (loop := crash_loop_of(state, each.holder)):
             name, cause = service_of(each.slot), describe(loop.reason)
             fix = _read_logs(state, name)
-            if loop.is_early and each.slot in state.updates.last_statuses:
+            if loop.is_early and each.slot in state.updates.last_statuses and name not in untouched_services(state):
                 fix += shell_command("; to return to the last release, run: gary rollback {}", state.name)
-            yield Problem(loop.node, ProblemCode.CRASH_LOOP, f"{name} keeps crashing: {cause}", fix)
+            yield Problem(loop.node, ProblemCode.CRASH_LOOP, f"{name} keeps crashing: {cause}", fix, item=each.slot)
 
 
 def of_memory(

@@ -111,16 +111,17 @@ def _slots_of(state: State, view: ClusterView, name: str) -> tuple[Slot, ...]:
 def waits_for(state: State, view: ClusterView, own: Promise) -> tuple[Slot, ...]:
     """Return the slots whose update must finish before this slot is updated; empty if it may be updated now.
 
-    An unhealthy slot is updated at once, because that causes no downtime. An unassigned slot earlier in the order
-    lowers the parallelism, but never below one, so it cannot block the rollout. Once it is assigned again, it waits for
-    the later slots that were updated meanwhile and have not been healthy yet.
+    An unhealthy slot is updated at once, because that causes no downtime. One that is only restarting keeps its
+    turn, because its version works. An unassigned slot earlier in the order lowers the parallelism, but never below
+    one, so it cannot block the rollout. Once it is assigned again, it waits for the later slots that were updated
+    meanwhile and have not been healthy yet.
 
     Slots whose update has failed are skipped while the service tolerates that many failures. Otherwise all other slots
     wait. Only a node on which the update has failed may retry it out of turn: another one may still have the slot's
     healthy old container. No slot waits if a hook needs all of them stopped.
     """
     service = state.service(own.slot)
-    if service is None or state.versions.is_current(own) or own.state is not PromiseState.HEALTHY:
+    if service is None or state.versions.is_current(own) or not own.is_working:
         return ()
     progress = _progress(state, view, service.name)
     is_retry = own.slot in progress.failed and _has_failed_here(state, own)
@@ -142,7 +143,7 @@ def _has_failed_here(state: State, own: Promise) -> bool:
 def delay_s(state: State, view: ClusterView, own: Promise) -> float:
     """Return the ``update_config.delay`` for this slot. It is 0 for the first batch and for unhealthy slots."""
     service = state.service(own.slot)
-    if service is None or not plan(state, service).delay_s or own.state is not PromiseState.HEALTHY:
+    if service is None or not plan(state, service).delay_s or not own.is_working:
         return 0.0
     if blocks_hook(state, view, service):
         return 0.0

@@ -193,9 +193,7 @@ class SlotUpdater:
             return delay
         if elsewhere := reason_not_to_start(state, view, promise):
             return UpdateDelay(elsewhere.reason)
-        is_serving = (
-            promise.state is PromiseState.HEALTHY and not self._restart_states.get(slot, RestartState()).completed
-        )
+        is_serving = promise.is_working and not self._restart_states.get(slot, RestartState()).completed
         if is_serving and starts_first(state, promise):
             if container is not None and container.anonymous_volumes:
                 kind, cause = (
@@ -232,7 +230,7 @@ class SlotUpdater:
         if slot not in self._start_first:
             self._node.advertising.reservations.invalidate(self._id)
         new, restart_state = self._start_first.observe(state, promise, present, now, wake_up)
-        observed = outcome(replace(promise, state=PromiseState.STARTING), new, restart_state, now)
+        observed = outcome(replace(promise, state=PromiseState.STARTING, reason=""), new, restart_state, now)
         if observed.reason_code is ReasonCode.PAUSED:
             return UpdateDelay(note="the new container is paused")
         if observed.state is PromiseState.FAILING:

@@ -364,10 +364,10 @@ def test_a_container_that_keeps_exiting_causes_few_writes(
     assert len(simulation.written) == early or runs_for_s > STEADY_S
 
 
-def test_a_container_that_ran_for_long_is_restarted_at_once_and_stays_healthy() -> None:
+def test_a_container_that_ran_for_long_is_restarted_at_once_and_is_starting_meanwhile() -> None:
     simulation = SlotSimulation(runs_for_s=3600.0).run(4 * 3600 - 1)
     assert simulation.starts == [0.0, 3600.0, 7200.0, 10800.0]
-    assert simulation.states() == ["healthy"]
+    assert simulation.states() == ["healthy", *["starting", "healthy"] * 3]
 
 
 @pytest.mark.parametrize("runs_for_s", [20.0, 599.0])

@@ -1,0 +1,62 @@
+"""A deploy is not blamed for the crash loop of a service that it has not changed."""
+
+import io
+
+import pytest
+
+from gary.runtime.memory import Behaviour
+from simulations.cluster import Cluster
+from tests.simulations.simulated_cli import run_gary
+from tests.simulations.support import cluster_of
+
+
+@pytest.fixture
+def cluster() -> Cluster:
+    cluster = cluster_of(1, 1)
+    cluster.hosts[0].engine.behave("flaky", Behaviour(ends_after_s=15.0))
+    cluster.hosts[0].engine.behave("bad", Behaviour(ends_after_s=0.2))
+    cluster.hosts[0].engine.behave("brief", Behaviour(ends_after_s=3.0))
+    return cluster
+
+
+@pytest.fixture
+def deploy(cluster, tmp_path):
+    def run(*, worker: str, web: str) -> tuple[int, str]:
+        file, errors = tmp_path / "compose.yaml", io.StringIO()
+        file.write_text(f"name: shop\nservices:\n  worker: {{image: {worker}}}\n  web: {{image: {web}}}\n")
+        code, output = run_gary(cluster, cluster.hosts[0], "deploy", str(file), errors=errors)
+        return code, output + errors.getvalue()
+
+    return run
+
+
+def outcomes(cluster: Cluster) -> list[str]:
+    return [row["outcome"] for row in cluster.answer(cluster.hosts[0], "history", {"app": "shop"})["generations"]]
+
+
+def test_a_deploy_succeeds_beside_an_earlier_crash_loop_and_warns_about_it(cluster, deploy):
+    assert deploy(worker="good", web="one")[0] == deploy(worker="flaky", web="one")[0] == 0
+    cluster.run(60.0)
+    code, output = deploy(worker="flaky", web="two")
+    assert code == 0
+    assert "worker keeps crashing" in output
+    assert "shop: whole" not in output
+    assert "gary rollback" not in output
+    assert outcomes(cluster) == ["succeeded", "failed", "succeeded"]
+
+    assert deploy(worker="flaky", web="bad")[0] == 1
+    plan = cluster.answer(cluster.hosts[0], "rollback", {"app": "shop", "dry_run": True})
+    assert plan["to_generation"] == 1
+
+
+@pytest.mark.long
+def test_a_deploy_that_changes_nothing_still_fails_for_a_crash_loop(cluster, deploy):
+    deploy(worker="brief", web="one")
+    cluster.run(20.0)
+    assert deploy(worker="brief", web="one")[0] == 1
+    assert set(outcomes(cluster)) == {"failed"}
+
+
+@pytest.mark.long
+def test_a_service_that_has_never_been_healthy_fails_every_deploy(deploy):
+    assert deploy(worker="bad", web="one")[0] == deploy(worker="bad", web="two")[0] == 1
