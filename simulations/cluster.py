@@ -25,7 +25,7 @@ from gary.core.io.io_requests import IoFailure
 from gary.core.messaging.stream_batches import Unpacker
 from gary.core.nodes.agent_restart_grace import WAIT_S
 from gary.core.nodes.node_profile import decode_profile
-from gary.core.storage.stored_records import put_cluster, put_epoch, put_seed, put_settled
+from gary.core.storage.stored_records import put_cluster, put_epoch, put_seed
 from gary.model import formats
 from gary.model.errors import CommandError, ErrorCode, StorageFailed, error_in
 from gary.model.identity import NodeId
@@ -265,7 +265,6 @@ class Cluster:
                 put_seed(key),
                 put_epoch(1),
                 *put_cluster(cluster, secret),
-                put_settled(formats.READS),
                 Need(formats.READS),
             ]
             host.storage.write([*node, *founding_writes(seed, founded, host.wall_offset_s)])
@@ -281,9 +280,8 @@ class Cluster:
         roll = Roll(members, published)
         epochs = {agent.node: agent.swim.incarnation.epoch for agent in agents}
         profiles = {p.node: profile for p in published if (profile := decode_profile(p.advertisement.body)) is not None}
-        older = frozenset(node for node, profile in profiles.items() if profile.reads < formats.READS)
         for agent in agents:
-            agent.adopt(roll, epochs, profiles, self.clock.now, older)
+            agent.adopt(roll, epochs, profiles, self.clock.now)
 
     def restart(self, host: Host) -> None:
         """Kill and restart the host's agent. Its containers keep running."""

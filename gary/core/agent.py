@@ -141,22 +141,15 @@ class Agent:
         here.emit([SetAlarm(Alarm("observe", "", 0), OBSERVE_S)])
         return self._finish()
 
-    def adopt(
-        self,
-        roll: Roll,
-        epochs: dict[NodeId, int],
-        profiles: dict[NodeId, Profile],
-        now: float,
-        older: frozenset[NodeId] = frozenset(),
-    ) -> None:
+    def adopt(self, roll: Roll, epochs: dict[NodeId, int], profiles: dict[NodeId, Profile], now: float) -> None:
         """Start with full knowledge of all nodes, without gossip. For simulations that begin with a formed cluster.
 
-        ``older``: the nodes that run an older Gary. All agents share the arguments, so they must not be modified.
+        All agents share the arguments, so they must not be modified.
         """
         self.here.clock.now = now
         self.swim.adopt(roll, now)
         self._gossip.have_peers_changed = True
-        self.here.cluster.adopt(epochs, profiles, older)
+        self.here.cluster.adopt(epochs, profiles)
 
     def pause(self, now: float) -> list[Effect]:
         """Tell peers that this agent is about to restart. This must be the last input of the process."""

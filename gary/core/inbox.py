@@ -5,7 +5,6 @@ from __future__ import annotations
 from crdt import CorruptReplica
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.document import Document
-from gary.core.deployments.scheduling.suitability import TOO_OLD
 from gary.core.messaging.messages import (
     Acceptance,
     Acquaintance,
@@ -35,14 +34,11 @@ from gary.core.messaging.messages import (
     Response,
     Snapshot,
     Sync,
-    TooOld,
     Without,
     decode,
 )
-from gary.core.messaging.old_peers import exchanged_parts
 from gary.core.messaging.rpc import PACED, RequestServer, arguments_of
 from gary.core.node import Node
-from gary.model import formats
 from gary.model.identity import WITNESS, DeploymentId, NodeId
 
 
@@ -55,11 +51,9 @@ class Inbox:
 
     def deliver(self, sender: NodeId, payload: bytes) -> None:
         try:
-            message = decode(payload)
+            message = decode(payload, self._here.settings.format)
             if message is None:
                 self._here.counters["messages_unknown"] += 1
-            elif sender in self._here.cluster.refused:
-                self._received_from_refused(sender, message)
             elif not self._here.is_withheld(sender, message):
                 self._received(sender, message)
         except MalformedMessage:
@@ -69,15 +63,6 @@ class Inbox:
         """Cancel the responses that are being streamed to ``node``, because it is down."""
         for responder in self._serving.gone(node):
             self._here.commands.cancel_responder(responder)
-
-    def _received_from_refused(self, sender: NodeId, message: Message) -> None:
-        here, parts = self._here, exchanged_parts(message)
-        for part in parts:
-            self._received(sender, part)
-        if not parts:
-            here.counters["messages_refused"] += 1
-        if isinstance(message, Request) and (refusal := here.cluster.refusal(sender)) is not None:
-            here.outbox.reject(sender, message, refusal)
 
     def _received(self, sender: NodeId, message: Message) -> None:
         here, now = self._here, self._here.clock.now
@@ -122,8 +107,6 @@ class Inbox:
                     here.replicator.received(sender, report)
             case AddressClients():
                 here.addresses.received(sender, message)
-            case TooOld(id, format):
-                here.report_unsupported_format(id, format)
             case Sync(id) | Behind(id) | Snapshot(id) | Gone(id) | OrphanQuery(id) | Released(id) | Without(id):
                 self._received_about_deployment(sender, id, message)
             case Offer(_, id) | Acceptance(_, id) | Acquaintance(id) | Dismissed(id):
@@ -192,10 +175,6 @@ class Inbox:
         document = self._document_in(invitation, sender)
         if document is None:
             here.counters["invitations_malformed"] += 1
-            return
-        if document.state.format > formats.READS:
-            self._decline(sender, invitation, TOO_OLD)
-            here.report_unsupported_format(id, document.state.format)
             return
         deployment = here.adopt(id, document)
         deployment.sync.save(now)

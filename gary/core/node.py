@@ -16,7 +16,6 @@ from gary.core.access.external_secrets import ExternalSecrets
 from gary.core.access.key_access import KeyAccess
 from gary.core.access.trust.invitations import Invitations
 from gary.core.access.trust.join_request import Approval
-from gary.core.access.trust.rate_limit import RateLimit
 from gary.core.access.trust.state import TrustState
 from gary.core.access.trust.trust import Trust
 from gary.core.backups.manager import BackupManager
@@ -68,7 +67,6 @@ from gary.core.volumes.known_directories import KnownDirectories
 from gary.core.volumes.moves.manager import MoveManager
 from gary.core.volumes.retained_data import RetainedData
 from gary.core.volumes.volume_list import Volumes
-from gary.model import formats
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import DeploymentId, NodeId
 from gary.spec import Service
@@ -93,7 +91,6 @@ BURST_FACTOR_MAX = 20.0
 BURST_S = 120.0
 """How long the timeouts stay extended."""
 EVALUATIONS_PER_INPUT = 16
-TOO_OLD_AGAIN_S = 600.0
 GOODBYE_S = 0.5
 """How long the agent keeps running after it leaves the cluster, so that peers learn of it."""
 
@@ -167,9 +164,7 @@ class Node:
             expelled=self.standing.ledger.expulsions,
             versions=settings.speaks,
         )
-        self.outbox = Outbox(
-            self.swim, self.clock, self.perform_swim, lambda node: node in self.cluster.refused, self.is_withheld
-        )
+        self.outbox = Outbox(self.swim, self.clock, self.perform_swim, settings.format, self.is_withheld)
         self.requests = Requests(
             self.outbox.send,
             self.next_number,
@@ -293,7 +288,6 @@ class Node:
         self.addresses = AddressManager(self)
         self.notifications: NotificationManager | None = None
         self._purger: Purger | None = None
-        self._told_too_old = RateLimit(TOO_OLD_AGAIN_S)
 
     # Effects
 
@@ -377,17 +371,6 @@ class Node:
             "deploy them again"
         )
         return CommandError(ErrorCode.REFUSED, message, hint)
-
-    def report_unsupported_format(self, deployment: DeploymentId, format: int) -> None:
-        """Log a rate-limited event that this Gary version is too old to read a deployment's data format."""
-        if format > formats.READS and self._told_too_old.allows(deployment, self.clock.now):
-            held = self.deployments.get(deployment)
-            name = f"deployment {deployment[:8]}" if held is None else held.name
-            message = (
-                f"cannot read {name}: it uses data format {format}, but this version reads only up to "
-                f"{formats.READS}; upgrade Gary on this node"
-            )
-            self.events.tell("upgrade", message)
 
     def remove_expelled(self, node: NodeId) -> None:
         """Remove an expelled node from the membership list and from all deployments."""

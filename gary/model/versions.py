@@ -1,4 +1,4 @@
-"""Compare versions of Gary, and say why a node's version is too old to work with this one."""
+"""Compare versions of Gary, and say why a node with another data format does not work with this one."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from typing import Final
 
 from gary import __version__
 
-OLDEST_PEER: Final = "0.17"
-"""The previous release. Nodes with an older one are refused; see ``gary.core.messaging.old_peers``."""
+OLDEST_PEER: Final = "0.19"
+"""The first release with this data format. It serves where a host shows only its version, because no agent runs."""
 UPGRADE_GUIDE: Final = "see docs/operating/upgrading.md"
-UPGRADE_THAT_NODE: Final = f"upgrade Gary on that node; {UPGRADE_GUIDE}"
+UPGRADE_THAT_NODE: Final = f"upgrade the older node with 'gary setup --upgrade', or stop its agent; {UPGRADE_GUIDE}"
 
 
 def version_numbers(version: str) -> tuple[int, ...]:
@@ -28,4 +28,4 @@ def is_too_old(version: str) -> bool:
 
 
 def too_old(name: str, version: str) -> str:
-    return f"{name} runs Gary {version}, but Gary {__version__} works only with {OLDEST_PEER} or later"
+    return f"{name} runs Gary {version}, which has another data format than Gary {__version__}"

@@ -91,7 +91,6 @@ class Member:
     missing_since: float = 0.0
     observed_by: frozenset[NodeId] = frozenset()
     is_well: bool = True
-    older: frozenset[NodeId] = frozenset()
     occupied: tuple[IPv4Network, ...] = ()
     now: float = 100.0
     writers: dict[int, str] = field(default_factory=dict)
@@ -283,8 +282,10 @@ class _Cluster(_Collaborator):
         assert all(one.mode is not Mode.GLOBAL for one in state.services.values())
         return ClusterView(self._member.node, self.alive)
 
-    def refused_members(self, state: State) -> frozenset[NodeId]:
-        return frozenset()
+    refused: Mapping[NodeId, str] = {}
+
+    def is_compatible(self, node: NodeId) -> bool:
+        return True
 
     def responsible(self, deployment: DeploymentId) -> tuple[NodeId, ...]:
         return tuple(self.alive)
@@ -297,9 +298,6 @@ class _Cluster(_Collaborator):
 
     def observers(self, node: NodeId) -> frozenset[NodeId]:
         return self._member.observed_by
-
-    def reads(self, node: NodeId) -> int:
-        return formats.FIRST if node in self._member.older else formats.READS
 
     def display_name(self, node: NodeId) -> str:
         return node[-2:]

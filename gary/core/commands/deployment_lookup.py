@@ -156,12 +156,11 @@ def _others(here: CommandedNode, id: DeploymentId) -> list[NodeId]:
 def command_recipients(here: CommandedNode, nodes: Iterable[NodeId]) -> list[Holder]:
     """Return the live ``nodes``, each with the public key and boot epoch needed to encrypt a command to it.
 
-    Nodes with a newer Gary come first, since they may support more operations, and then those without a fault.
-    Otherwise the order is random.
+    Nodes with another data format come last, and those with a fault before them. Otherwise the order is random.
     """
     alive = [node for node in nodes if node in here.cluster.alive]
     here.rng.shuffle(alive)
-    alive.sort(key=lambda node: (-here.cluster.reads(node), node in here.cluster.faults))
+    alive.sort(key=lambda node: (node in here.cluster.refused, node in here.cluster.faults))
     known = [(node, profile) for node in alive if (profile := here.cluster.profile(node)) is not None]
     return [
         {
@@ -169,7 +168,6 @@ def command_recipients(here: CommandedNode, nodes: Iterable[NodeId]) -> list[Hol
             "key": profile.key.hex(),
             "epoch": here.cluster.alive[node],
             "name": profile.name,
-            "reads": profile.reads,
         }
         for node, profile in known
     ]

@@ -31,7 +31,7 @@ NEED_ALL_MEMBERS = (
     *(ops.RESOLVE, ops.DEPLOY, ops.REMOVE, ops.PURGE, ops.REBALANCE, ops.MOVE, ops.RELEASE, ops.PROMOTE),
     *(ops.BACKUP, ops.RESTORE, ops.RESTORE_SNAPSHOT, ops.DRILL, ops.DRILL_SNAPSHOT),
 )
-"""These start, stop or move containers, so they are refused while a member's Gary is too old to learn of that."""
+"""These start, stop or move containers, so they are refused while a member of another format cannot learn of that."""
 
 
 def module_of(handler: str) -> str:

@@ -44,7 +44,7 @@ def check_not_on_hold(here: CommandedNode, action: str) -> None:
 
 
 def check_no_member_is_refused(here: CommandedNode, deployment: Deployment) -> None:
-    """Raise ``CommandError`` if a member's Gary is too old, so that it would not learn of a change."""
+    """Raise ``CommandError`` if a member has another data format, so that it would not learn of a change."""
     for node, version in here.cluster.refused_members(deployment.state).items():
         message = f"cannot change {deployment.name}: {too_old(here.cluster.display_name(node), version)}"
         raise CommandError(ErrorCode.REFUSED, message, UPGRADE_THAT_NODE)

@@ -3,13 +3,16 @@
 A message is msgpack: ``[kind, field, …]``. ``_KINDS``, at the end, has the number of each kind. Unknown kinds and extra
 fields are ignored, so that later versions can add them. Any other invalid input raises ``MalformedMessage``, which the
 caller counts and otherwise ignores.
+
+The number on the wire also has the sender's data format, so a node of another format knows no such kind. Neither side
+can then misread the other, even before it has the other's profile. Only ``_OF_EVERY_FORMAT`` crosses that border.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from functools import lru_cache
+from functools import cache, lru_cache
 from ipaddress import ip_network
 from typing import Any
 
@@ -19,6 +22,7 @@ from gary.core.host.capabilities import Capabilities
 from gary.core.host.host_policy import Policy
 from gary.core.host.memory_room import MemoryRoom
 from gary.core.host.resources import AvailableResources, Requirement
+from gary.model import formats
 from gary.model.errors import GaryError
 from gary.model.identity import DeploymentId, NodeId, Slot, is_node_id
 from gary.spec import Constraint, RuntimeName
@@ -285,14 +289,6 @@ class Entrusted:
 
 
 @dataclass(frozen=True, slots=True)
-class TooOld:
-    """Message that the receiver's Gary version is too old for this deployment, which uses data format ``format``."""
-
-    deployment: DeploymentId
-    format: int
-
-
-@dataclass(frozen=True, slots=True)
 class GroupReport:
     """Message of the protocol of a replicated group. ``failover.records`` encodes and decodes ``report``."""
 
@@ -333,15 +329,14 @@ Message = (
     | LedgerStatements
     | Entrust
     | Entrusted
-    | TooOld
     | GroupReport
     | GroupReports
     | AddressClients
 )
 
 
-def encode(message: Message) -> bytes:
-    fields: list[Any] = [_NUMBERS[type(message)]]
+def encode(message: Message, format: int = formats.READS) -> bytes:
+    fields: list[Any] = [_numbers(format)[type(message)]]
     match message:
         case CallForVolunteers(id, deployment, requirements):
             fields += [id, deployment, [_requirement_fields(needed) for needed in requirements]]
@@ -355,16 +350,16 @@ def encode(message: Message) -> bytes:
     return packed
 
 
-def decode(payload: bytes) -> Message | None:
-    """Decode a message, or return None if this version does not know its kind. Raises ``MalformedMessage``."""
+def decode(payload: bytes, format: int = formats.READS) -> Message | None:
+    """Decode a message, or return None if its kind is unknown in ``format``. Raises ``MalformedMessage``."""
     try:
         fields = msgpack.unpackb(payload, strict_map_key=True, use_list=True)
         if not isinstance(fields, list) or not fields or not isinstance(fields[0], int):
             raise MalformedMessage("invalid message: expected a list that starts with the message kind")
         number, *values = fields
-        if number not in _KINDS:
+        kind, readers = _KINDS.get(number % _KINDS_MAX, (None, ()))
+        if kind is None or _numbers(format)[kind] != number:
             return None
-        kind, readers = _KINDS[number]
         return kind(*(read(value) for read, value in zip(readers, values, strict=False)))
     except (ValueError, TypeError, LookupError, OverflowError, RecursionError, msgpack.UnpackException) as error:
         raise MalformedMessage(f"{type(error).__name__}: {error}") from error
@@ -560,14 +555,29 @@ _KINDS: dict[int, tuple[type[Message], tuple[_Reader, ...]]] = {
     21: (Without, (_id, _is_true)),
     22: (Entrust, (bytes_from, bytes_from, _all_bytes)),
     23: (Entrusted, (bytes_from, bytes_from)),
-    24: (TooOld, (_id, _number)),
     25: (More, (_number, _number)),
     26: (GroupReport, (_id, _text, _list)),
     27: (GroupReports, (_group_reports,)),
     28: (AddressClients, (_id, _text, _number, bytes_from)),
 }
-"""Each message class by its number on the wire, with the readers of its fields in order.
+"""Each message class by its number, with the readers of its fields in order.
 
-A field that earlier versions do not send has a default in its class.
+A field that is added within a format needs a default in its class.
 """
-_NUMBERS = {kind: number for number, (kind, _) in _KINDS.items()}
+_KINDS_MAX = 100
+_OF_EVERY_FORMAT = (
+    # A second opinion on a node that seems down. Each side would start the replicas of a node that it takes for dead.
+    *(ContactQuery, ContactAnswer),
+    # Without its lease, a home is fenced and replaced, and its last writes are lost.
+    *(GroupReport, GroupReports),
+    # A node that misses a rotation of the CA can no longer connect.
+    *(CertificateExchange, CompareLedger, LedgerStatements),
+)
+
+
+@cache
+def _numbers(format: int) -> dict[type[Message], int]:
+    return {
+        kind: number if kind in _OF_EVERY_FORMAT else format * _KINDS_MAX + number
+        for number, (kind, _) in _KINDS.items()
+    }

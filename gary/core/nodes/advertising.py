@@ -70,6 +70,8 @@ class Settings:
     has_gpus: bool | None = None
     content_port: int = 0
     subnets: tuple[str, ...] = ()
+    format: int = formats.READS
+    """The data format that the node claims. Only simulations choose another one."""
 
 
 class Advertising:
@@ -204,6 +206,10 @@ class Advertising:
     def set_subnets(self, subnets: tuple[str, ...]) -> None:
         self._known_capabilities = replace(self._known_capabilities, subnets=subnets)
 
+    @property
+    def format(self) -> int:
+        return self._settings.format
+
     def profile(self) -> Profile:
         room = self.room()
         if room.memory is not None and not self.has_memory_changed():
@@ -219,8 +225,7 @@ class Advertising:
             containers_max=self._settings.containers_max,
             version=self._settings.version,
             vouches=not self._standing.lacks_secret,
-            reads=formats.READS,
-            settled=formats.READS,
+            reads=self._settings.format,
             keeps=self._retained_data.deployments[:KEEPS_MAX],
             tunnel_port=self._settings.tunnel_port,
             host_epoch=self.host_epoch,

@@ -18,11 +18,10 @@ from gary.core.host.path_reports import NO_REPORT, PathReport
 from gary.core.host.resources import AvailableResources
 from gary.core.nodes.advertising import Advertising
 from gary.core.nodes.node_profile import Profile
-from gary.model import formats
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.host_faults import HostFault, Overload
 from gary.model.identity import DeploymentId, NodeId
-from gary.model.versions import OLDEST_PEER, UPGRADE_THAT_NODE, is_too_old, too_old
+from gary.model.versions import UPGRADE_THAT_NODE, too_old
 from gary.spec import Mode, Service, has_template
 from gossip import Layered, RoundTrip, Status, Swim
 
@@ -86,7 +85,10 @@ class Cluster:
         """The nodes whose agent did not restart within the grace period, and that are still down."""
         self.expelled: frozenset[NodeId] = frozenset()
         self.refused: dict[NodeId, str] = {}
-        """The version of each node, up or down, whose last profile shows a Gary that is too old; see ``old_peers``."""
+        """The version of each node, up or down, whose last profile shows another data format.
+
+        Such a node counts as alive, so its replicas are not replaced. It gets no work, and cannot learn of a change.
+        """
         self.zones = Zones(node, self.room)
         self._node = node
         self._swim = swim
@@ -112,8 +114,6 @@ class Cluster:
         self._published_overloads: dict[NodeId, tuple[Overload, ...]] = {}
         self._unnamed: set[NodeId] = set()
         self._owners: dict[DeploymentId, set[NodeId]] = {}
-        self._older: frozenset[NodeId] = frozenset()
-        """The nodes for which ``reads`` is an older data format than this node's."""
 
     # Updates
 
@@ -129,13 +129,13 @@ class Cluster:
         self._missing = dict.fromkeys(known, now)
         self._known_before = frozenset(self._missing)
 
-    def adopt(self, epochs: dict[NodeId, int], profiles: dict[NodeId, Profile], older: frozenset[NodeId]) -> None:
+    def adopt(self, epochs: dict[NodeId, int], profiles: dict[NodeId, Profile]) -> None:
         """Mark all given nodes as alive with known profiles, for simulations that begin with a formed cluster.
 
-        ``older``: the nodes that support only older data formats. The arguments are shared and must not be modified.
+        The arguments are shared and must not be modified.
         """
         self.revision += 1
-        self.alive, self._profiles, self._older = Layered(epochs), Layered(profiles), older
+        self.alive, self._profiles = Layered(epochs), Layered(profiles)
         self.zones.note_peers(profile.room for profile in profiles.values())
 
     def set_boot_epoch(self, boot_epoch: int) -> None:
@@ -193,10 +193,8 @@ class Cluster:
             self._draining ^= {node}
         if profile.room.only_votes is not (node in self._vote_only):
             self._vote_only ^= {node}
-        if before is None or before.version != profile.version:
-            self._judge_version(node, profile.version)
-        if (self.reads(node) < formats.READS) is not (node in self._older):
-            self._older ^= {node}
+        if before is None or (before.version, before.reads) != (profile.version, profile.reads):
+            self._judge_format(node, profile)
         if node in self._unnamed:
             self._unnamed.discard(node)
             self._log_event("member", f"node {profile.name} is {Status.ALIVE.value}")
@@ -205,13 +203,13 @@ class Cluster:
             return NodeChange.OFFERS
         return NodeChange.NONE if before.free == profile.free else NodeChange.CAPACITY
 
-    def _judge_version(self, node: NodeId, version: str) -> None:
-        name = self.display_name(node)
-        if is_too_old(version):
-            self.refused[node] = version
-            self._log_event("upgrade", f"refusing to work with a node: {too_old(name, version)}; {UPGRADE_THAT_NODE}")
-        elif self.refused.pop(node, None):
-            self._log_event("upgrade", f"working with node {name} again: it runs Gary {OLDEST_PEER} or later")
+    def _judge_format(self, node: NodeId, profile: Profile) -> None:
+        if profile.reads != self._advertising.format:
+            self.refused[node] = profile.version
+            cause = too_old(profile.name, profile.version)
+            self._log_event("upgrade", f"refusing to work with a node: {cause}; {UPGRADE_THAT_NODE}")
+        elif self.refused.pop(node, None) is not None:
+            self._log_event("upgrade", f"working with node {profile.name} again: it runs Gary {profile.version}")
 
     def update_conditions(self, node: NodeId, report: Profile | Conditions | None) -> None:
         """Store what ``node`` reports about its host and its paths. Views share the mappings, so they are replaced."""
@@ -312,7 +310,6 @@ class Cluster:
         self._update_owners(node, () if profile is None else profile.keeps, ())
         self._draining -= {node}
         self._vote_only -= {node}
-        self._older -= {node}
         self.refused.pop(node, None)
         self.left -= {node} - self.expelled
         self._unnamed.discard(node)
@@ -430,14 +427,15 @@ class Cluster:
         return self._advertising.profile() if node == self._node else self._profiles.get(node)
 
     def reads(self, node: NodeId) -> int:
-        """Return the newest data format that ``node`` can read, or 0 if it has not published its profile.
-
-        A refused node counts as too old for every document.
-        """
+        """Return the data format of ``node``, or 0 if it has not published its profile."""
         if node == self._node:
-            return formats.READS
+            return self._advertising.format
         profile = self._profiles.get(node)
-        return 0 if profile is None else formats.FIRST if node in self.refused else profile.reads
+        return 0 if profile is None else profile.reads
+
+    def is_compatible(self, node: NodeId) -> bool:
+        """Whether ``node`` is known to have this node's data format."""
+        return node == self._node or (node in self._profiles and node not in self.refused)
 
     def refusal(self, node: NodeId) -> CommandError | None:
         """Return the error for requests to and from ``node`` if it is refused. Callers handle it like an outage."""
@@ -495,7 +493,6 @@ class Cluster:
             if service.mode is Mode.GLOBAL
         }
         draining = self._draining | {self._node} if self._advertising.is_draining else self._draining
-        behind = self._behind(state.format) if state.format > formats.FIRST else frozenset[NodeId]()
         entries = {name: self._entries(service) for name, service in state.services.items() if service.entries}
         return ClusterView(
             self._node,
@@ -503,7 +500,7 @@ class Cluster:
             self.left,
             eligible,
             draining,
-            behind,
+            frozenset(node for node in self.refused if node in self.alive),
             awaited=self.awaited,
             entries=entries,
             vote_only=self.vote_only,
@@ -558,9 +555,6 @@ class Cluster:
         """Return the free resources of ``node``: current values for this node, or the advertised ones for a peer."""
         return self._advertising.room() if node == self._node else self.advertised(node)
 
-    def _behind(self, format: int) -> frozenset[NodeId]:
-        return frozenset(node for node in self._older if node in self.alive and self.reads(node) < format)
-
     def _eligible(self, service: Service, state: State) -> tuple[NodeId, ...]:
         """Return the nodes that should run the global ``service``, sorted."""
         known = self._eligible_peers(service, state)
@@ -582,10 +576,12 @@ class Cluster:
     def _is_eligible(self, node: NodeId, service: Service, state: State) -> bool:
         """Whether ``node`` should run the global ``service``. A node keeps its replica while its engine is down."""
         room = self.room(node)
-        if room is None or self.reads(node) < state.format:
+        if room is None:
             return False
         kept = state.promise(node, f"{service.name}/{node}")
         is_running_there = kept is not None and kept.state is not PromiseState.WITHDRAWN
+        if node in self.refused:
+            return is_running_there
         if not room.accepting and not (is_running_there and ignores_drain(service) and self.is_drained(node)):
             return False
         if not is_suitable(service, room, is_running_there=is_running_there):

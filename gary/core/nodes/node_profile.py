@@ -28,8 +28,8 @@ EXACT_CONTAINERS = 8
 PROTOCOL = 1
 UNREACHABLE_MAX = 128
 _PROFILES_REMEMBERED_MAX = 2048
-_DEFAULTS: tuple[Any, ...] = (formats.FIRST, formats.FIRST, (), 0, 0, False, (), (), (), False, ())
-"""Defaults for the fields that older Gary versions do not send."""
+_DEFAULTS: tuple[Any, ...] = (formats.FIRST, 0, (), 0, 0, False, (), (), (), False, ())
+"""Defaults for the trailing fields, which are left out if they are empty."""
 _CAPACITY: Final = ("free_cpus", "free_memory_bytes", "free_containers", "memory")
 _capacity: Final = attrgetter(*_CAPACITY)
 _room_features: Final = attrgetter(*[each.name for each in fields(AvailableResources) if each.name not in _CAPACITY])
@@ -51,18 +51,15 @@ class Profile:
     - ``key``: the node's public key. The node id is its hash.
     - ``cell``: reserved for clusters of more than about 10,000 nodes; empty otherwise.
     - ``vouches``: the node holds the cluster's CA key, or a previous one that entitles it to the current one.
-    - ``reads``: the newest data format that the node can read.
-    - ``settled``: the newest data format to which, as far as the node knows, the cluster has finished upgrading.
+    - ``reads``: the node's data format. Nodes of all formats can read a profile.
     - ``keeps``: the deployments for which the node has volumes but no document.
     - ``tunnel_port``: the port through which other hosts reach its containers; 0 if it has no private networks.
-    - ``host_epoch``: see ``Boot``. Sent since Gary 0.14.
-    - ``is_drained``: an operator has drained the node, which is why ``room`` is not accepting. Sent since Gary 0.14.
-    - ``faults``, ``unreachable``, ``paths``: see ``Conditions``. Sent since Gary 0.15.
-    - ``has_drain_failed``: ``gary drain`` has ended, and replicas still wait to move away. Sent since Gary 0.17.
-    - ``drills``: those of the node's deployments that are drills, whose loss is no problem. Sent since Gary 0.17.
-    - ``overloads``: what the host has recently run out of. Sent since Gary 0.17.
-
-    Gary 0.1 does not send ``reads``, ``settled``, ``keeps`` or ``tunnel_port``.
+    - ``host_epoch``: see ``Boot``.
+    - ``is_drained``: an operator has drained the node, which is why ``room`` is not accepting.
+    - ``faults``, ``unreachable``, ``paths``: see ``Conditions``.
+    - ``has_drain_failed``: ``gary drain`` has ended, and replicas still wait to move away.
+    - ``drills``: those of the node's deployments that are drills, whose loss is no problem.
+    - ``overloads``: what the host has recently run out of.
     """
 
     name: str
@@ -76,8 +73,7 @@ class Profile:
     cell: str = ""
     vouches: bool = False
     protocol: int = PROTOCOL
-    reads: int = formats.FIRST
-    settled: int = formats.FIRST
+    reads: int = formats.READS
     keeps: tuple[DeploymentId, ...] = ()
     tunnel_port: int = 0
     host_epoch: int = 0
@@ -165,7 +161,7 @@ def encode_profile(profile: Profile) -> bytes:
             profile.cell,
             profile.vouches,
             profile.reads,
-            profile.settled,
+            0,  # Unused.
             *optional,
         ]
     )
@@ -182,7 +178,7 @@ def decode_profile(body: bytes) -> Profile | None:
             return None
         later: list[Any] = values[11:22]
         later = [*later, *_DEFAULTS[len(later) :]]
-        reads, settled, keeps, tunnel_port, host_epoch, is_drained, faults, unreachable, paths = later[:9]
+        reads, _, keeps, tunnel_port, host_epoch, is_drained, faults, unreachable, paths = later[:9]
         has_drain_failed, drills = later[9:]
         return Profile(
             str(name)[:64],
@@ -197,7 +193,6 @@ def decode_profile(body: bytes) -> Profile | None:
             bool(vouches),
             int(protocol),
             max(formats.FIRST, int(reads)),
-            max(formats.FIRST, int(settled)),
             tuple(bytes(id).hex() for id in keeps),
             _port(tunnel_port),
             int(host_epoch),

@@ -54,7 +54,7 @@ import msgpack
 from gary.model.identity import DeploymentId, NodeId, Slot, is_node_id
 from gary.storage.base import DeleteRecord, PutRecord, Table, Write
 
-_SEED, _EPOCH, _CLUSTER, _SECRET, _IDS, _SETTLED = "seed", "epoch", "cluster", "secret", "ids", "settled"
+_SEED, _EPOCH, _CLUSTER, _SECRET, _IDS = "seed", "epoch", "cluster", "secret", "ids"
 _PEER_NAMES, _HOST_BOOT, _DRAINED, _EXPELLED = "peer_names", "host_boot", "drained", "expelled"
 _SHUTDOWN = "shutdown"
 _NOTICES, _DIRECTORIES = "notices", "directories/"
@@ -188,10 +188,6 @@ def drop_cluster() -> list[Write]:
 
 def put_ids(ids: Iterable[NodeId]) -> Write:
     return PutRecord(Table.NODE, _IDS, " ".join(ids).encode())
-
-
-def put_settled(format: int) -> Write:
-    return _put(Table.NODE, _SETTLED, format)
 
 
 # Peers and deployments

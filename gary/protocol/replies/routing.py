@@ -10,7 +10,6 @@ class Holder(TypedDict):
     key: str
     epoch: int
     name: str
-    reads: int
 
 
 class Location(TypedDict):

@@ -21,7 +21,7 @@ from tests.simulations.support import SEEDS, app, cluster_of, settled
 
 seeds = pytest.mark.parametrize("seed", SEEDS)
 CHECKS = (
-    *("disk", "privacy", "host access", "clock", "versions", "upgrade", "certificate", "roots", "expulsions"),
+    *("disk", "privacy", "host access", "clock", "versions", "certificate", "roots", "expulsions"),
     *("address", "members", "capacity", "health"),
 )
 

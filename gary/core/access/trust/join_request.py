@@ -70,8 +70,7 @@ class Approval:
     """The response that admits a node to the cluster, with its certificate and the cluster's trust data.
 
     ``certificate`` is a PEM chain that leads through ``issuer``, the signing CA's public key, to the cluster's first
-    CA. ``root_secret`` is the CA key encrypted for the node, or empty. ``later_statements`` are the ledger's
-    statements of kinds that Gary 0.1 does not know, since it would refuse them in ``statements``.
+    CA. ``root_secret`` is the CA key encrypted for the node, or empty.
     """
 
     cluster: bytes
@@ -81,7 +80,6 @@ class Approval:
     issuer: bytes
     certificate: str
     root_secret: bytes
-    later_statements: tuple[bytes, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,10 +108,9 @@ def encode(message: JoinRequest | Decision) -> bytes:
     match message:
         case JoinRequest(public, tls_public, signature, vouches, name, vouched, proof):
             fields: list[Any] = [VERSION, "apply", public, tls_public, signature, vouches, name, vouched, proof]
-        case Approval(cluster, secret, founding, statements, issuer, certificate, root_secret, later):
+        case Approval(cluster, secret, founding, statements, issuer, certificate, root_secret):
             root = [founding.public, founding.certificate]
             fields = [VERSION, "admit", cluster, secret, root, list(statements), issuer, certificate, root_secret]
-            fields += [list(later)] if later else []
         case Rejection(reason, others_may):
             fields = [VERSION, "reject", reason[:REASON_LENGTH_MAX], others_may]
     packed: bytes = msgpack.packb(fields)
@@ -174,17 +171,16 @@ def _message(fields: list[Any]) -> JoinRequest | Decision:
             bytes(issuer),
             str(certificate),
             bytes(root_secret),
-            *rest,
+            *_,
         ]:
-            later = tuple(rest[0]) if rest and isinstance(rest[0], list) else ()
             is_valid = (
                 (len(cluster), len(secret), len(public), len(issuer)) == (16, 32, PUBLIC_SIZE_BYTES, PUBLIC_SIZE_BYTES)
                 and len(root_certificate) <= CERTIFICATE_LENGTH_MAX
-                and all(isinstance(statement, bytes) for statement in (*statements, *later))
+                and all(isinstance(statement, bytes) for statement in statements)
             )
             if is_valid:
                 founding = Root(public, root_certificate)
-                return Approval(cluster, secret, founding, tuple(statements), issuer, certificate, root_secret, later)
+                return Approval(cluster, secret, founding, tuple(statements), issuer, certificate, root_secret)
         case ["reject", str(reason), bool(others_may), *_]:
             return Rejection(reason[:REASON_LENGTH_MAX], others_may)
     raise ValueError("a field has the wrong type or size")

@@ -12,7 +12,6 @@ from gary.core.access.trust.ca_rotation import URGENT_OVERLAP_S
 from gary.core.access.trust.invitations import ClusterInvitation
 from gary.core.access.trust.join_request import Approval, Decision, JoinRequest, Rejection
 from gary.core.access.trust.keys import seal
-from gary.core.access.trust.ledger_entries import Expulsion, OperatorAdmission, Rotation
 from gary.core.access.trust.node_interface import TrustNode
 from gary.core.access.trust.rate_limit import RateLimit
 from gary.core.io.certificate_requests import Certified, Certify
@@ -23,7 +22,6 @@ LOG_INTERVAL_S = 60.0
 ASKED_AGAIN_S = 1.0
 """A node that requests certificates more often than this is ignored."""
 NO_CA_KEY = "the contacted node does not hold the cluster's current CA key"
-_KINDS_OF_0_1 = (Rotation, Expulsion, OperatorAdmission)
 
 
 class Registrar:
@@ -132,16 +130,14 @@ class Registrar:
         def certified(answer: Certified) -> None:
             standing = here.standing
             sealed = seal(request.public, secret.encode(), here.random_bytes) if gives_secret else b""
-            statements = standing.ledger.statements
             approval = Approval(
                 standing.ledger.cluster,
                 here.enrolment.secret,
                 standing.ledger.founding,
-                tuple(signed.raw for signed in statements if isinstance(signed.statement, _KINDS_OF_0_1)),
+                tuple(signed.raw for signed in standing.ledger.statements),
                 root.public,
                 standing.chain(root.public, answer.certificate),
                 sealed,
-                tuple(signed.raw for signed in statements if not isinstance(signed.statement, _KINDS_OF_0_1)),
             )
             reply(approval)
 

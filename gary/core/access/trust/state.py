@@ -233,8 +233,7 @@ class TrustState:
         ``tls_key`` is the certified key. Returns the disk writes. If the approval is inconsistent, raises
         ``BadStatement`` and changes nothing. The retirement in ``approval`` wins over a rival that this node has.
         """
-        raws = (*approval.statements, *approval.later_statements)
-        ledger = Ledger(approval.cluster, approval.founding, raws, approval.issuer)
+        ledger = Ledger(approval.cluster, approval.founding, approval.statements, approval.issuer)
         is_known = approval.issuer in {root.public for root in ledger.trusted(0.0)}
         secret = self._decrypt_ca_key(approval)
         if not is_known:

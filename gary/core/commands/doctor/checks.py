@@ -39,7 +39,6 @@ CHECKS: tuple[Check, ...] = (
     host.host_access,
     peers.clock,
     versions.versions,
-    versions.upgrade,
     certificates.certificate,
     certificates.hold,
     certificates.roots,

@@ -28,11 +28,9 @@ from gary.core.commands.doctor.facts import (
     ReplicationFacts,
     TrustFacts,
     TunnelFacts,
-    UpgradeFacts,
 )
 from gary.core.commands.doctor.host_access import needs_of
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.commands.nodes.upgrade import formats_by_node
 from gary.core.commands.problem_json import host_problem_rows, verdict
 from gary.core.commands.replication.group_json import GroupJson
 from gary.core.commands.replication.survey import survey_all
@@ -52,7 +50,6 @@ from gary.core.io.io_requests import (
 )
 from gary.core.nodes.node_profile import PROTOCOL
 from gary.core.tasks import TaskFailed, TimedOut
-from gary.model import formats
 from gary.model.errors import CommandError
 from gary.model.identity import NodeId, service_of
 from gary.network.base import Wanted
@@ -256,7 +253,6 @@ class _Examination:
             address=here.swim.address,
             dials=tuple(sorted(self._dials, key=lambda result: result.peer)),
             trust=self._trust(),
-            upgrade=self._upgrade(),
             network=self._network(),
             tunnel=self._tunnel,
             ranges=self._ranges,
@@ -321,9 +317,6 @@ class _Examination:
         obstacles, networks = self._node.settings.network_obstacles, self._node.networks
         return NetworkFacts(obstacles, networks.failure) if obstacles or networks.are_on else None
 
-    def _upgrade(self) -> UpgradeFacts:
-        return UpgradeFacts(max(formats_by_node(self._node.swim, self._node.cluster).values()) > formats.READS)
-
     def _peers(self) -> list[PeerFacts]:
         here, found, replaced = self._node, [], self._node.losses.find_replaced()
         for member in here.swim.members():
@@ -333,7 +326,8 @@ class _Examination:
             name = here.cluster.display_name(member.node)
             since = None if member.status.live else here.clock.now - here.cluster.died_at(member.node)
             known = (here.settings.version, PROTOCOL) if profile is None else (profile.version, profile.protocol)
-            found.append(PeerFacts(name, *known, since, may_be_longer=not here.cluster.saw_go_down(member.node)))
+            may_be_longer, is_refused = not here.cluster.saw_go_down(member.node), member.node in here.cluster.refused
+            found.append(PeerFacts(name, *known, since, may_be_longer=may_be_longer, is_refused=is_refused))
         return sorted([*found, *self._peers_unknown_to_gossip(replaced)], key=lambda peer: peer.name)
 
     def _peers_unknown_to_gossip(self, replaced: set[NodeId]) -> Iterator[PeerFacts]:

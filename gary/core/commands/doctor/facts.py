@@ -38,7 +38,7 @@ class PeerFacts:
 
     ``away_s`` is how long the node has been unreachable, or None if it is alive. ``lost_at`` is its last known address,
     and is set only if the node is known from disk but not from gossip. ``may_be_longer``: the node was already down
-    when this agent started or joined.
+    when this agent started or joined. ``is_refused``: it has another data format.
     """
 
     name: str
@@ -47,6 +47,7 @@ class PeerFacts:
     away_s: float | None = None
     lost_at: str = ""
     may_be_longer: bool = False
+    is_refused: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,13 +142,6 @@ class TrustFacts:
     expelled: tuple[str, ...] = ()
     contested: tuple[tuple[str, str], ...] = ()
     lacks_secret: bool = False
-
-
-@dataclass(frozen=True, slots=True)
-class UpgradeFacts:
-    """``is_older``: another node reads a newer data format than this one."""
-
-    is_older: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -255,7 +249,6 @@ class HostFacts:
     address: str = ""
     dials: tuple[DialFacts, ...] | None = None
     trust: TrustFacts | None = None
-    upgrade: UpgradeFacts | None = None
     network: NetworkFacts | None = None
     """None if private networks are disabled on this host."""
     tunnel: TunnelFacts | None = None

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from gary.core.commands.doctor.facts import HostFacts
 from gary.core.commands.doctor.findings import Finding, Severity
 from gary.core.commands.node_names import listed
-from gary.model.versions import UPGRADE_THAT_NODE, is_too_old, too_old
+from gary.model.versions import UPGRADE_THAT_NODE, too_old
 
 _UPGRADE_OLDER = "upgrade the older nodes one at a time; 'gary upgrade' lists them"
 
@@ -20,10 +20,10 @@ def versions(facts: HostFacts) -> Iterable[Finding]:
         yield Finding("versions", Severity.PROBLEM, what, why, _UPGRADE_OLDER)
     if facts.peers is None:
         return
-    refused = [peer for peer in facts.peers if is_too_old(peer.version)]
+    refused = [peer for peer in facts.peers if peer.is_refused]
     for peer in refused:
         severity = Severity.PROBLEM if peer.away_s is None else Severity.WARNING
-        why = "while that node is up, its applications keep running, but cannot be changed and may not fail over"
+        why = "while that node is up, its applications keep running but cannot be changed, and its data is not copied"
         yield Finding("versions", severity, too_old(peer.name, peer.version), why, UPGRADE_THAT_NODE)
     if refused:
         return
@@ -54,22 +54,3 @@ def versions(facts: HostFacts) -> Iterable[Finding]:
             Severity.OK,
             f"all live nodes run Gary {facts.version}" if alive else f"this node runs Gary {facts.version}",
         )
-
-
-def upgrade(facts: HostFacts) -> Iterable[Finding]:
-    """Check whether other nodes read a later data format than this one."""
-    progress = facts.upgrade
-    if progress is None:
-        return
-    if progress.is_older:
-        why = "this node does not receive deployments that use newer features"
-        what = "this node runs an older version of Gary than other nodes"
-        yield Finding(
-            "upgrade",
-            Severity.WARNING,
-            what,
-            why,
-            "upgrade this node; 'gary upgrade' on another node shows the versions",
-        )
-    else:
-        yield Finding("upgrade", Severity.OK, "no upgrade is in progress")

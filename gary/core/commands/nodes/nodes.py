@@ -10,7 +10,6 @@ from gary.core.commands.problem_json import host_problem_rows
 from gary.core.host.memory_room import MemoryRoom
 from gary.core.host.resources import AvailableResources
 from gary.core.nodes.node_profile import PROTOCOL, Amounts
-from gary.model import formats
 from gary.model.host_faults import Condition
 from gary.model.problem_codes import ProblemCode
 from gossip import Member
@@ -28,10 +27,8 @@ async def version(here: CommandedNode, command: Command) -> VersionReply:
         "name": here.settings.name,
         "cluster": here.swim.cluster.hex(),
     }
-    if not command.asker:
-        reply["settled"] = formats.READS
-        if (engine := here.engines.main_engine()) and engine.socket:
-            reply["engine_socket"] = engine.socket
+    if not command.asker and (engine := here.engines.main_engine()) and engine.socket:
+        reply["engine_socket"] = engine.socket
     return reply
 
 

@@ -84,7 +84,7 @@ def _service(here: CommandedNode, state: State, view: ClusterView, service: Serv
         empty = replace(
             room, free_cpus=needed.cpus, free_memory_bytes=sys.maxsize, free_containers=1, ports=frozenset()
         )
-        if reason := incompatibility(here, state, [service], node) or unable.get(node) or refusal(needed, empty):
+        if reason := incompatibility(here, [service], node) or unable.get(node) or refusal(needed, empty):
             unsuitable.setdefault(reason, []).append(node)
     return {
         "name": service.name,

@@ -33,7 +33,7 @@ from gary.core.deployments.generations.generation_clocks import dated
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.io.effects import Alarm, SetAlarm
-from gary.core.messaging.messages import Acceptance, Acquaintance, Behind, Dismissed, Snapshot, Sync, TooOld
+from gary.core.messaging.messages import Acceptance, Acquaintance, Behind, Dismissed, Snapshot, Sync
 from gary.core.storage.write_queue import After, WriteQueue
 from gary.core.tasks import Future
 from gary.model.identity import DeploymentId, NodeId, Slot
@@ -154,9 +154,9 @@ class DocumentSync:
         """Return the live nodes to sync the document with, sorted by id."""
         cluster, state = self._node.cluster, self.state
         permitted = (*state.holders, *filter(self.is_peer, self._proven))
-        if (inputs := (permitted, state.format, cluster.revision)) != self._live_peers[0]:
-            others = set(permitted) - {self._node.node}
-            self._live_peers = inputs, sorted(node for node in others if node in cluster.alive and self._can_read(node))
+        if (inputs := (permitted, cluster.revision)) != self._live_peers[0]:
+            others = set(permitted).difference([self._node.node], cluster.refused)
+            self._live_peers = inputs, sorted(node for node in others if node in cluster.alive)
         return list(self._live_peers[1])
 
     def is_peer(self, node: NodeId) -> bool:
@@ -169,23 +169,6 @@ class DocumentSync:
         if membership is not None and membership.role not in GONE:
             return True
         return node in self._proven and self._proven[node] == self._membership_of(node)
-
-    def refuse_if_too_old(self, node: NodeId) -> bool:
-        """Notify ``node`` if its Gary version is too old to read the document, and return whether it is."""
-        if self._can_read(node):
-            return False
-        self._node.counters["readers_too_old"] += 1
-        self._node.outbox.send(node, TooOld(self._id, self.state.format))
-        return True
-
-    def _can_read(self, node: NodeId) -> bool:
-        """Whether the Gary version of ``node`` can read the document's format.
-
-        A member's version is unknown until it advertises it. It could read the document when it received it, so it is
-        assumed that it still can.
-        """
-        format = self.state.format
-        return (self._node.cluster.reads(node) or format) >= format
 
     def _membership_of(self, node: NodeId) -> Fact | None:
         return self.document.facts.get((MEMBERS, node))
@@ -381,8 +364,6 @@ class DocumentSync:
         """Apply a sync message from another member. Return whether the deployment must be evaluated."""
         if not self.is_peer(sender):
             return self.refuse(sender, now)
-        if self.refuse_if_too_old(sender):
-            return False
         epoch = self.document.epoch
         if sync.epoch != epoch:
             return self._handle_other_epoch(sender, sync.epoch, now)
@@ -640,7 +621,7 @@ class DocumentSync:
         """Handle a request for the compacted document from a member that is still in an earlier epoch."""
         if not self.is_peer(sender):
             self.refuse(sender, now)
-        elif request.epoch < self.document.epoch and not self.refuse_if_too_old(sender):
+        elif request.epoch < self.document.epoch:
             self._peers_behind.add(sender)
             self._send_snapshot_to_those_behind()
 

@@ -36,7 +36,7 @@ class ClusterView:
     - ``draining``: nodes that take no new work, because they are drained, are shutting down or are leaving.
     - ``drained``: those of them that an operator has drained. They stay in the cluster.
     - ``vote_only``: nodes that run no replicas and keep no copies.
-    - ``behind``: live nodes whose Gary version cannot read the document.
+    - ``behind``: live nodes with another data format.
     - ``owners``: nodes, up or down, that have data from an earlier deploy and have not recorded for which slots.
     - ``awaited``: nodes whose agent is down while the host is up. Their containers still run.
     - ``answering``: nodes that count as down, but whose tunnel answers. Their containers are still reached.
@@ -48,7 +48,7 @@ class ClusterView:
     - ``overloads``: the same for what a host has run out of.
     - ``unreachable``: likewise, the peers that each node's container traffic does not reach.
     - ``cannot_hold(node, service, address)``: why the node's host cannot serve a floating address; empty if it can.
-    - ``refused_members``: the version of each live or awaited member whose Gary is too old; see ``old_peers``.
+    - ``refused_members``: the version of each live or awaited member with another data format.
     """
 
     node: NodeId

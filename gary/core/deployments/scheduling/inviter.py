@@ -108,7 +108,7 @@ class Inviter:
             self._node.outbox.send(sender, Released(self._id, released, proofs(state, self._node.node, sender)))
         # The sender has proved that one of its applications may use this shared network or external secret.
         is_user = state.is_shared_resource and not slots
-        if not (vacant or is_user) or self._sync.unwritten or self._sync.refuse_if_too_old(sender):
+        if not (vacant or is_user) or self._sync.unwritten:
             return
         draft = self._sync.document.draft()
         if sender not in state.holders:
@@ -155,7 +155,7 @@ class Inviter:
         """Send the deployment's document to a member that has lost it, so it can see which slots it must run."""
         if now - self._resent_at.get(member, -math.inf) < RESEND_INTERVAL_S:
             self._node.counters["given_again_refused"] += 1
-        elif not self._sync.unwritten and not self._sync.refuse_if_too_old(member):
+        elif not self._sync.unwritten:
             self._resent_at[member] = now
             self._send(member, (), *self._sync.snapshot())
 

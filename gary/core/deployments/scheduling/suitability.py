@@ -36,7 +36,7 @@ from gary.model.host_faults import Condition, HostFault
 from gary.model.identity import NodeId, Slot, service_of
 from gary.spec import RuntimeName, Service, needs_network
 
-TOO_OLD = "the node's Gary version is too old to read the deployment"
+TOO_OLD = "the node's Gary version has another data format"
 NOT_REPORTED = "it has not reported its resources yet"
 
 FAULT_GRADES: Final = {
@@ -73,7 +73,7 @@ class KnownHosts(FaultReports, Protocol):
 
     def room(self, node: NodeId) -> AvailableResources | None: ...
 
-    def reads(self, node: NodeId) -> int: ...
+    def is_compatible(self, node: NodeId) -> bool: ...
 
 
 class KnownNetworks(Protocol):
@@ -110,9 +110,9 @@ def fault_fitness(reports: FaultReports, node: NodeId, *services: Service | None
     return worst(Fitness(FAULT_GRADES[fault], fault.cause) for fault in affecting)
 
 
-def incompatibility(here: AssessingNode, state: State, services: Iterable[Service], node: NodeId) -> str:
+def incompatibility(here: AssessingNode, services: Iterable[Service], node: NodeId) -> str:
     """Return why the agent on ``node`` cannot run ``services``, whatever its host offers; empty if it can."""
-    if here.cluster.reads(node) < state.format:
+    if not here.cluster.is_compatible(node):
         return TOO_OLD
     lacks_networks = any(map(needs_network, services)) and node in here.networks.lacking([node])
     return NO_NETWORKS if lacks_networks else ""
@@ -131,7 +131,7 @@ def refusal_to_take(here: AssessingNode, state: State, slots: Sequence[Slot], no
     """Return why ``slots`` and their data do not fit on ``node`` according to its profile; empty if they fit."""
     if (room := here.cluster.room(node)) is None:
         return NOT_REPORTED
-    unable = incompatibility(here, state, _services(state, slots), node) or lack_of_needs(here, state, slots, node)
+    unable = incompatibility(here, _services(state, slots), node) or lack_of_needs(here, state, slots, node)
     return unable or refusal_to_receive(state, slots, room)
 
 
@@ -170,7 +170,7 @@ def _findings(here: AssessingNode, state: State, slots: Sequence[Slot], node: No
     if (room := cluster.room(node)) is None:
         yield Fitness(Grade.LIMITED, NOT_REPORTED)
         return
-    yield Fitness(Grade.UNABLE, incompatibility(here, state, services, node))
+    yield Fitness(Grade.UNABLE, incompatibility(here, services, node))
     for needed in map(requirement, services):
         if supports(needed.runtime, room):  # Otherwise its engine is down, and its capabilities are unknown.
             yield Fitness(Grade.UNABLE, objection(needed, room) or "")

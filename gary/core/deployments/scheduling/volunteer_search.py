@@ -274,13 +274,7 @@ class Recruitment:
         """
         members = live_members(state, view)
         own_share = [node for node in sorted(view.owners) if rendezvous(node, members)[:1] == [view.node]]
-        due = [
-            node
-            for node in own_share
-            if node in view.alive
-            and node not in view.departing | view.behind
-            and self._node.cluster.reads(node) >= state.format
-        ]
+        due = [node for node in own_share if node in view.alive and node not in view.departing | view.behind]
         invited = [node for node in due if node not in self._invited_until]
         for node in own_share:
             is_named = node in state.unheard or node in self._node.cluster.expelled
@@ -379,9 +373,6 @@ class Recruitment:
         for slot, assignment in needed.items():
             if not state.versions.is_understood(slot):
                 continue  # Members with a newer Gary that understands the service will place it.
-            if view.refused_members and not assignment.places:
-                self._vacant_since.pop(slot, None)
-                continue  # They may have placed it, and cannot say so.
             if state.take_over and slot in state.take_over.slots:
                 continue  # Its host takes it without an offer, because Compose still has its ports.
             if slot in self._slots_invited:
@@ -562,7 +553,7 @@ class Recruitment:
             if node == view.node or node in self._asked:
                 continue
             room = self._node.cluster.advertised(node)
-            can_read = self._node.cluster.reads(node) >= state.format
+            can_read = self._node.cluster.is_compatible(node)
             reasons = {
                 vacancy.slot: _unfit(vacancy, needed, node, room) if can_read else TOO_OLD for vacancy, needed in needs
             }

@@ -78,7 +78,7 @@ def _may_have_adopted_data(state: State, slot: Slot, service: Service) -> bool:
 
 def _awaited_report(here: MemberNode, id: DeploymentId, state: State) -> MissingContent | None:
     cluster, unheard = here.cluster, unheard_owners(here, id, state)
-    if not (owners := [node for node in unheard if node in cluster.alive and cluster.reads(node) >= state.format]):
+    if not (owners := [node for node in unheard if node in cluster.alive]):
         return None
     return MissingContent(f"waiting for {cluster.display_name(min(owners))} to report its data from an earlier deploy")
 

@@ -179,8 +179,7 @@ class AddressHolder:
         """Whether it is this node's turn to try. It ends its attempt if it is no candidate, or a better one claims."""
         here, holder = self._node, live_holder(state, view, self._address)
         is_informed = deployment.sync.is_synced_with_all and (not holder or self._knows_about(holder.node))
-        may_be_outdated = here.is_on_hold or view.refused_members
-        order = successors(state, view, self._address) if is_informed and not may_be_outdated else []
+        order = successors(state, view, self._address) if is_informed and not here.is_on_hold else []
         before = list(takewhile(lambda node: node != here.node, order))
         if here.node not in order or self._is_claimed_by(before, state, view):
             self._wanted_since = None

@@ -234,9 +234,7 @@ class Recruiting:
         """Return the other nodes that take new work and can read the document, in the same order for all its groups."""
         here, cluster = self._group.here, self._group.here.cluster
         rooms = ((node, cluster.advertised(node)) for node in cluster.alive if node != here.node)
-        able = [
-            node for node, room in rooms if room and room.accepting and cluster.reads(node) >= self._group.state.format
-        ]
+        able = [node for node, room in rooms if room and room.accepting and node not in cluster.refused]
         return rendezvous(self._group.deployment.id, able)
 
     def _voters(self, lost: set[NodeId], target: NodeId) -> frozenset[NodeId]:

@@ -19,8 +19,7 @@ from gary.core.deployments.documents.document_write_rules import permit, permit_
 from gary.core.deployments.documents.members import MemberRole
 from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.scheduling.assignment import assignments, reason_to_withdraw
-from gary.core.messaging.messages import Acceptance, Behind, CallForVolunteers, Invitation, Snapshot, Sync, TooOld
-from gary.model import formats
+from gary.core.messaging.messages import Acceptance, CallForVolunteers, Invitation
 from gary.model.identity import NodeId
 from gary.runtime.base import Container, ContainerState, Labels
 from tests.gary.facts import G1, G2, INSTANCE, A, B, C, Copy, promise, service, spec, view
@@ -137,27 +136,6 @@ def test_a_fact_of_an_unknown_kind_can_be_written_only_by_the_node_that_it_names
     forger, other = Copy(A), Copy(B)
     change = forger.write_raw("meta", f"homes/{B}/web/1", b"x")
     assert other.hear([change]) == ("cannot write a metadata entry that belongs to another node",)
-
-
-# A document format that some members cannot read
-
-
-def test_a_member_that_cannot_read_the_format_gets_a_rejection_instead_of_the_document() -> None:
-    members = group(A, B, C)
-    for member in members.values():
-        member.older = frozenset({C})
-    members[A].write(lambda draft: draft.promise(replace(members[A].keeps, reason="news")))
-    members[A].deployment.evaluate(members[A].now)
-    members[A].flush()
-    assert {to for to, message in members[A].sent if isinstance(message, Sync)} == {B}
-    members[A].sent.clear()
-    members[C].deployment.sync.compare(members[C].now)
-    for to, message in members[C].sent:
-        members[to].hear(C, message)
-    members[A].deployment.sync.received_behind(C, Behind(ID, 0), members[A].now)
-    sent = [message for member in (members[A], members[B]) for to, message in member.sent if to == C]
-    assert TooOld(ID, formats.READS) in sent
-    assert not any(isinstance(message, Sync | Snapshot | Invitation) for message in sent)
 
 
 # A service with settings that only a later version understands

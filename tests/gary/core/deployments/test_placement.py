@@ -74,8 +74,7 @@ def test_a_call_for_volunteers_reveals_only_the_requirements() -> None:
     payload = encode(CallForVolunteers(1, A, (requirement(secretive),)))
     assert CANARY.encode() not in payload
     fields = msgpack.unpackb(payload)
-    assert fields == [
-        3,
+    assert fields[1:] == [
         1,
         A,
         [["docker", 0.0, DEFAULT_MEMORY_BYTES, [[8080, "tcp"]], [["node.labels.disk", True, "ssd"]]]],

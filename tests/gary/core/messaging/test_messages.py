@@ -38,6 +38,7 @@ from gary.core.messaging.messages import (
     encode,
 )
 from gary.core.nodes.node_profile import Profile, decode_profile, encode_profile
+from gary.model.formats import READS
 from gary.spec import Constraint, RuntimeName
 from tests.gary.facts import A, room
 
@@ -121,6 +122,14 @@ def test_fields_that_a_later_version_adds_are_ignored(message: Message, more: li
     assert decode(msgpack.packb([*msgpack.unpackb(encode(message)), *more])) == message
 
 
+@given(messages, st.sampled_from([0, READS - 1, READS + 1]))
+def test_only_the_messages_that_keep_peers_alive_and_trusted_reach_another_format(message: Message, other: int) -> None:
+    """With 0, the numbers are those of the formats 1 to 8."""
+    shared = "ContactQuery ContactAnswer GroupReport GroupReports CertificateExchange CompareLedger LedgerStatements"
+    expected = message if type(message).__name__ in shared.split() else None
+    assert decode(encode(message), other) == decode(encode(message, other)) == expected
+
+
 @pytest.mark.parametrize("kind", [0, 99, 127, -1])
 def test_an_unknown_message_kind_decodes_to_none(kind: int) -> None:
     assert decode(msgpack.packb([kind, "anything"])) is None
@@ -143,6 +152,7 @@ def test_any_bytes_are_a_message_or_malformed(payload: bytes) -> None:
 @given(st.integers(0, 14), st.lists(plain, max_size=5))
 def test_any_fields_are_a_message_or_malformed(kind: int, fields: list[object]) -> None:
     read(msgpack.packb([kind, *fields]))
+    read(msgpack.packb([100 * READS + kind, *fields]))
 
 
 @given(messages, st.data())
@@ -177,7 +187,7 @@ def test_bytes_made_to_break_decoders_are_malformed(payload: bytes) -> None:
 @pytest.mark.parametrize("value", [float("nan"), float("inf"), 1e300, True, "1"])
 def test_a_non_finite_huge_or_mistyped_number_is_malformed(value: object) -> None:
     with pytest.raises(MalformedMessage):
-        decode(msgpack.packb([8, 1, A, value]))
+        decode(msgpack.packb([100 * READS + 8, 1, A, value]))
 
 
 # Advertisements
