@@ -8,8 +8,11 @@ from collections import Counter
 from enum import Enum
 from typing import Any
 
+import pytest
+
 from gary import spec
 from gary.core.access.trust.keys import KeyPair, wireguard_public
+from gary.migration.stored_state import migration_writes
 from gary.network import base as network
 from gary.network.memory import MemoryNetwork
 from gary.runtime import base as runtime
@@ -76,11 +79,13 @@ def start_all(cluster: Cluster) -> None:
 
 
 def copy_to_disk(host: Host, stored: Stored) -> None:
+    """Give ``host`` the old state, and migrate it as the daemon does."""
     host.storage.write([Need(stored.needed)])
     for table, records in stored.records.items():
         host.storage.write([PutRecord(table, *record) for record in records.items()])
     for id, document in stored.documents.items():
         host.storage.write([PutSnapshot(id, document.snapshot), AppendChanges(id, document.changes)])
+    host.storage.write(migration_writes(host.storage.load(), pytest.fail))
 
 
 def _decoded(value: Any) -> Any:

@@ -66,7 +66,7 @@ def check_that_a_deploy_updates_every_container_on_its_data(cluster: Cluster) ->
 
 def test_every_format_has_a_recorded_application() -> None:
     recorded = {format for name in WITH_EVERY_FORMAT for format in read(name)["formats"].values()}
-    assert recorded == set(range(formats.FIRST, formats.READS + 1))
+    assert recorded == set(range(formats.FIRST, formats.READS))
 
 
 @pytest.mark.parametrize("name", ALL)

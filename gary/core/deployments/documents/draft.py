@@ -70,8 +70,8 @@ from gary.core.deployments.documents.fact_values import (
     generation_in,
     is_finished,
     is_nowhere,
-    later_fields,
     pack,
+    promise_details,
     role_in,
 )
 from gary.core.deployments.documents.members import CREATOR, Grant, MemberRole
@@ -245,7 +245,7 @@ class Draft:
                 promise.yielding,
                 list(promise.instead_of),
                 promise.reason[:REASON_LENGTH_MAX],
-                *later_fields(promise),
+                promise_details(promise),
             ]
         )
 

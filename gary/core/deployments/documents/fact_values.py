@@ -47,10 +47,8 @@ NOBODY = "-"
 REASON_LENGTH_MAX = 300
 DELETED_ENDPOINT = b""
 """The value that marks a container's entry in a shared network as deleted."""
-ANONYMOUS_DATA, RESERVED, STOPPED = "anonymous-data", "reserved", "stopped"
-UNWRITTEN = "unwritten"
-EXPOSED, OLD_RUN, WIRING = "exposed:", "old-run:", "wiring:"
-"""The marks that may follow a promise's fixed fields, from format 2 on."""
+_PROMISE_DETAILS = ("has_anonymous_data", "is_reserved", "is_stopped", "is_unwritten", "exposed", "old_run", "wiring")
+"""The fields of a promise that are stored by name, and only if they are set."""
 _DEPTH_MAX = 256
 """The nesting limit of a value. All members must reject the same values, and Python's recursion limit varies."""
 UNREADABLE = (ValueError, TypeError, LookupError, RecursionError, specs.SpecError, msgpack.UnpackException)
@@ -179,12 +177,9 @@ def read_membership(key: str, raw: bytes) -> tuple[NodeId, DocumentMember]:
 
 def read_promise(key: str, raw: bytes) -> Promise:
     node, _, slot = key.partition("/")
-    lamport, generation, epoch, state, once_healthy, yielding, instead_of, reason, *later = unpack(raw)
-    exposed, old_run, wiring = EXPOSED, OLD_RUN, WIRING
-    if later:
-        exposed, old_run, wiring = (_with_prefix(later, prefix) for prefix in (EXPOSED, OLD_RUN, WIRING))
-    known = (ANONYMOUS_DATA, RESERVED, STOPPED, UNWRITTEN, exposed, old_run, wiring)
-    further = [field for field in later if field not in known]
+    lamport, generation, epoch, state, once_healthy, yielding, instead_of, reason, named, *_ = unpack(raw)
+    details = dict(named)
+    further = {name: value for name, value in details.items() if name not in _PROMISE_DETAILS}
     if not isinstance(generation, str) or not isinstance(state, str):
         raise TypeError("invalid promise: the generation and the state must be strings")
     is_familiar = state in set(PromiseState)
@@ -202,32 +197,20 @@ def read_promise(key: str, raw: bytes) -> Promise:
             :REASON_LENGTH_MAX
         ],
         further=pack(further) if further else b"",
-        has_anonymous_data=ANONYMOUS_DATA in later,
-        is_reserved=RESERVED in later,
-        is_stopped=STOPPED in later,
-        is_unwritten=UNWRITTEN in later,
-        old_run=old_run.removeprefix(OLD_RUN),
-        wiring=wiring.removeprefix(WIRING),
-        exposed=valid_ports(exposed.removeprefix(EXPOSED).split(",")),
+        has_anonymous_data=details.get("has_anonymous_data") is True,
+        is_reserved=details.get("is_reserved") is True,
+        is_stopped=details.get("is_stopped") is True,
+        is_unwritten=details.get("is_unwritten") is True,
+        old_run=str(details.get("old_run", "")),
+        wiring=str(details.get("wiring", "")),
+        exposed=valid_ports(details.get("exposed", ())),
     )
 
 
-def _with_prefix(fields: Sequence[object], prefix: str) -> str:
-    return next((field for field in fields if isinstance(field, str) and field.startswith(prefix)), prefix)
-
-
-def later_fields(promise: Promise) -> list[Any]:
-    """Return the fields that follow a promise's reason. A reader keeps those that it does not know."""
-    return [
-        *([ANONYMOUS_DATA] if promise.has_anonymous_data else ()),
-        *([RESERVED] if promise.is_reserved else ()),
-        *([STOPPED] if promise.is_stopped else ()),
-        *([EXPOSED + ",".join(promise.exposed)] if promise.exposed else ()),
-        *([UNWRITTEN] if promise.is_unwritten else ()),
-        *([OLD_RUN + promise.old_run] if promise.old_run else ()),
-        *([WIRING + promise.wiring] if promise.wiring else ()),
-        *(unpack(promise.further) if promise.further else ()),
-    ]
+def promise_details(promise: Promise) -> dict[str, Any]:
+    """Return the named fields of a promise, with those that its reader did not know."""
+    known = {name: value for name in _PROMISE_DETAILS if (value := getattr(promise, name))}
+    return {**known, **(unpack(promise.further) if promise.further else {})}
 
 
 def read_home(key: str, raw: bytes) -> HomeRecord:

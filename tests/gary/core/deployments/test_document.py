@@ -291,7 +291,7 @@ def test_a_member_that_rejoins_can_claim_the_same_slot_again() -> None:
 # Malformed entries
 
 NESTED = b"\x91" * 1000 + b"\xc0"
-PROMISE_FIELDS = [3, str(G1), 1, "healthy", True, False, [B], "why"]
+PROMISE_FIELDS = [3, str(G1), 1, "healthy", True, False, [B], "why", {}]
 plain = st.recursive(
     st.one_of(
         st.none(), st.booleans(), st.integers(-(2**40), 2**40), st.floats(), st.text(max_size=5), st.binary(max_size=5)

@@ -39,7 +39,7 @@ _roles = st.sampled_from(["member", "archivist"])
 
 
 def _promise(state: str, extra_fields: list[Any]) -> bytes:
-    packed: bytes = msgpack.packb([1, str(G1), 1, state, True, False, [], "", *extra_fields])
+    packed: bytes = msgpack.packb([1, str(G1), 1, state, True, False, [], "", {"later": extra_fields}])
     return packed
 
 
@@ -129,7 +129,7 @@ def test_a_downgraded_node_preserves_the_unknown_fields_of_its_promise() -> None
     copy.write(draft)
     raw = copy.document.replica.get("promises", f"{A}/web/1")
     assert raw is not None
-    assert msgpack.unpackb(raw)[7:] == ["it fails", {"home": A}, 7]
+    assert msgpack.unpackb(raw)[7:] == ["it fails", {"later": [{"home": A}, 7]}]
 
 
 def test_a_fact_of_an_unknown_kind_can_be_written_only_by_the_node_that_it_names() -> None:
