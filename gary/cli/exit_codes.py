@@ -57,6 +57,10 @@ class LongError(GaryError):
         self.lines = lines
 
 
+class Refused(LongError):
+    """The CLI has refused a command before it changed anything."""
+
+
 class NotConverged(LongError):
     """A deployment did not reach its desired state. The message lists the replicas or files that are missing."""
 
@@ -127,6 +131,8 @@ def _exit_code_and_error(error: GaryError) -> tuple[int, CommandError]:
         case JobFailed():
             job = {"slot": error.slot, "exit_code": error.exit_code}
             return error.exit_code, CommandError(ErrorCode.TIMEOUT, str(error), details=job)
+        case Refused():
+            return REFUSED, CommandError(ErrorCode.REFUSED, str(error))
         case NotConverged():
             return FAILED, CommandError(ErrorCode.TIMEOUT, str(error))
     return FAILED, CommandError(ErrorCode.UNAVAILABLE, str(error))

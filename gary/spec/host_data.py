@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import posixpath
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import Final
 
@@ -156,6 +156,11 @@ def has_initial_contents(service: Service, mount: Mount) -> bool:
     return (
         bool(mount.beside) and not mount.read_only and _is_data(mount) and mount.source not in service.same_everywhere
     )
+
+
+def code_paths(services: Iterable[Service]) -> set[str]:
+    """Return the writable relative paths (``Mount.beside``) that a service lists under ``code``."""
+    return {mount.beside for service in services for mount in service.mounts if mount.target in service.code}
 
 
 def relative_path_suffix(mount: Mount) -> str:

@@ -26,6 +26,8 @@ LISTED_FILES_MAX = 10_000
 ROOT = "."
 LINK = "-> "
 EMPTY_FILE = hashlib.sha256().hexdigest()
+BYTECODE_CACHE = "__pycache__"
+"""Python writes this directory beside any module that it imports, and can do without it."""
 _HEADER_BYTES = 512
 _PIECE_BYTES = 2**16
 _PLACEHOLDERS = frozenset({".gitkeep", ".gitignore", ".keep", "lost+found"})
@@ -103,7 +105,7 @@ def digest_of(file: IO[bytes], size_bytes_max: float = math.inf) -> str:
 
 def is_ignored(name: str) -> bool:
     """Whether a directory entry with this name is no part of a content hash."""
-    return name in _PLACEHOLDERS or name.endswith(_TEMPORARY)
+    return name in _PLACEHOLDERS or name == BYTECODE_CACHE or name.endswith(_TEMPORARY)
 
 
 def portable(digests: Iterable[tuple[str, str]], modes: Mapping[str, int]) -> dict[str, str]:

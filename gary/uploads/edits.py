@@ -1,4 +1,4 @@
-"""Bring a new upload into the path of a writable relative bind mount, if no service has written there.
+"""Bring a new upload into the path of a writable relative bind mount, if it is code or no service has written there.
 
 The path is edited in place, as the user would do under Compose, because other containers may have it mounted. Those may
 also write at any moment. A file is therefore replaced or deleted only while it has its old contents and nobody has it
@@ -9,7 +9,7 @@ edit continues from there, also towards another version, and also from a snapsho
 
 A writable path counts as unwritten while its content hash equals that of an upload. The hash leaves out the writable
 mounts inside it, and the empty files that the engine creates as mount points. A path that is much larger than its
-uploads is not read.
+uploads is not read. A written path that the file lists as ``code`` is edited file by file, from its earlier uploads.
 
 - Plan (``gary/core/commands/volumes/mounts/edits.py``): The deploy asks the path's hosts. It sends the new upload only
   if one of them may take it, and lists the hashes that it ``replaces``. That list is part of the fingerprint, so the
@@ -18,7 +18,8 @@ uploads is not read.
   file that has changed meanwhile or is open for writing. It sets the modes that differ between the uploads that it has,
   and records the edit in an extended attribute (``gary/uploads/applied.py``).
 - Report (``gary/core/commands/volumes/mounts/left_edits.py``): The CLI sends the digests of the user's files. A member
-  compares them with the last two uploads, and the host compares only the files that differ.
+  compares them with the last two uploads, and the host compares only the files that differ. The CLI refuses a deploy
+  whose edits would stay behind (``gary/cli/uploads/left_edits.py``).
 - Rollback (``gary/core/commands/volumes/mounts/rolled_back_edits.py``): The earlier upload takes the place of the
   user's files in the plan and the report.
 """
@@ -45,6 +46,7 @@ from pathlib import Path, PurePosixPath
 from gary.core.io.upload_requests import UploadedPath
 from gary.core.volumes.path_search import OTHER
 from gary.spec import Mount
+from gary.spec.host_data import EMPTY
 from gary.spec.upload_modes import upload_id
 from gary.system.filesystem import closing_descriptor, flush
 from gary.system.syscalls import syncfs
@@ -75,9 +77,13 @@ _JOURNAL_BYTES_MAX = 2**28
 
 
 def apply_edits(
-    path: Path, uploaded: UploadedPath, mount: Mount, source: Callable[[], Archive], others: Iterable[Archive]
+    path: Path,
+    uploaded: UploadedPath,
+    mount: Mount,
+    source: Callable[[], Archive],
+    others: Callable[[], Iterable[Archive]],
 ) -> None:
-    """Give ``path`` the files of the archive ``source`` once, if it has a content hash that ``mount`` replaces.
+    """Give ``path`` the files of the archive ``source`` once, if it is code or has a hash that ``mount`` replaces.
 
     A mode that is the same in the ``others`` stays as it is on the host, where a service may have changed it. Blocks,
     and raises ``MountError`` or ``OSError``.
@@ -87,17 +93,21 @@ def apply_edits(
         if (applied := read_applied(path)).upload == upload_id(mount):
             return
         version, listing = find_version(path, uploaded, versions := (mount.imprint, *applied.unwritten(replaced)))
-        if version not in versions:
-            return
-        if version not in mount.replaces:  # The path has been created from this upload.
+        if version in versions and version not in mount.replaces:  # The path has been created from this upload.
             write_applied(path, upload_id(mount), replaced)
+            return
+        before: list[Listing] = [listing] if version in versions else []
+        if version == OTHER and uploaded.is_code:
+            before = [dict(archive_digests(other, uploaded.inner, {})) for other in others()]
+            before += [{}] * (EMPTY in replaced)  # A path that began empty has no archive.
+        if not before:
             return
     modes: dict[str, int] = {}
     target = dict(archive_digests(source(), uploaded.inner, modes))
     if (ROOT in target) != path.is_file():
         return
     # The engine's mount points stay, unless the upload has files there.
-    listings = earlier or [without_mount_points(listing, uploaded.mount_points - target.keys())]
+    listings = earlier or [without_mount_points(each, uploaded.mount_points - target.keys()) for each in before]
     old = _old_digests(listings, target)
     if not earlier and any(_is_open_for_writing(path, name) for name in old):
         return
@@ -105,7 +115,7 @@ def apply_edits(
         kept = listings if target in listings else [*listings, target]
         staged.write_text(json.dumps({"inode": path.lstat().st_ino, "listings": kept}))
         flush(staged)
-    _edit(path, uploaded, old, target, source, _edit_modes(path, modes, others), is_resumed=bool(earlier))
+    _edit(path, uploaded, old, target, source, _edit_modes(path, modes, others()), is_resumed=bool(earlier))
     # An open file may have kept its edit out. A new file that is missing again was deleted by a service.
     if not any(_has_digest(path, name, digests) for name, digests in old.items()):
         write_applied(path, upload_id(mount), replaced)

@@ -214,7 +214,9 @@ class HostFiles:
             path = live or Path(mount.source)
             if live is None:
                 self._check_outside(path)
-            others = self._open_present(deployment, (each for each in uploaded.uploads if each != mount.payload))
+            others = partial(
+                self._open_present, deployment, [each for each in uploaded.uploads if each != mount.payload]
+            )
             apply_edits(path, uploaded, mount, partial(self.open_payload, deployment, mount.payload), others)
 
     def _open_present(self, deployment: str, payloads: Iterable[Payload]) -> Iterator[Archive]:

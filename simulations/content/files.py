@@ -73,8 +73,9 @@ class Files:
         mounts = []
         for mount in service.mounts:
             imprints = imprints_for(mount.source)
-            if has_initial_contents(service, mount) and self._needs_initial_contents(
-                mount, imprints, question.seedable
+            is_code = any(each.is_code and each.source == mount.source for each in question.edited)
+            if has_initial_contents(service, mount) and (
+                self._needs_initial_contents(mount, imprints, question.seedable) or is_code
             ):
                 copy(mount.payload, mount.source)
                 imprints[mount.source] = mount.imprint or EMPTY

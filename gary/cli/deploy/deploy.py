@@ -153,8 +153,8 @@ def deploy(
 
     Builds images if necessary, starts the containers on the cluster's nodes, and waits until they are healthy. Secrets,
     configs and bind mounts with a relative path are uploaded to the nodes. GARY_FILES_MAX sets the upload size limit
-    for each path (default: 1g). Edits of a writable path arrive unless the service has written to it. The deploy then
-    names the edits that stay behind.
+    for each path (default: 1g). If you edit a writable path that the service has written too, the deploy is refused
+    until the service's x-gary lists the path under 'code' or 'include_data'.
 
     If a tag has moved, so that a service with data would get another image, the deploy asks first. Without a terminal,
     it refuses. --keep-image keeps the old image, and --yes takes the new one. To choose for good, set the service's
@@ -177,7 +177,7 @@ def deploy(
     from gary.cli.images.local_artifacts import prepare_artifacts
     from gary.cli.images.moved_tags import deploy_checking_tags, images_to_keep
     from gary.cli.uploads.deploy_bundle import create_bundle
-    from gary.cli.uploads.left_edits import EditReport
+    from gary.cli.uploads.left_edits import EditCheck
     from gary.cli.uploads.payload_spool import PayloadSpool
     from gary.spec import to_json
     from gary.spec.domains import declared_domains
@@ -211,7 +211,8 @@ def deploy(
         with contextlib.ExitStack() as temporary_files:
             artifacts, app = PayloadSpool(temporary_files), found.spec.name
             bundle = create_bundle(found, client(context), body, artifacts)
-            planned = None
+            edits = EditCheck(client(context), bundle)
+            left_edits, planned = edits.check_planned(), None
             if take_over:
                 from gary.cli.deploy.take_over import plan_take_over
 
@@ -239,14 +240,11 @@ def deploy(
             if planned is not None and not dry_run:
                 taking_over.enter_context(planned.explaining_failure())
             answer = deploy_checking_tags(send, found, local_artifacts, dry_run=dry_run, yes=yes)
-        edits = EditReport(client(context), bundle.copies)
-        answer = edits.added_to(with_unsaved_data_warnings(answer, found))
+        answer = with_unsaved_data_warnings({**answer, "left_edits": left_edits} if left_edits else answer, found)
         answer = {**answer, "services": selected} if selected else answer
         shown = answer if verbose or dry_run or as_json else bundle.without_known_notes(answer)
         is_planned = dry_run or "waits_for" in answer
         print_changes(shown, as_json, dry_run=is_planned, warned=warned, with_members=verbose or detach)
-        if not as_json:
-            edits.print_planned(answer)
         if "waits_for" in answer:
             wait_for_upgrade(answer, detach=detach)
             return
@@ -259,7 +257,7 @@ def deploy(
                     RETRY_ADVICE, f"To retry, fix the file and run: {choice.deploy_command(flags)}"
                 )
             wait_and_report(client(context), answer, timeout_s, as_json, advice)
-            edits.print_missing(answer)
+            edits.check_arrived(answer)
         else:
             if not dry_run:
                 wait_for_replication(client(context), answer, timeout_s)

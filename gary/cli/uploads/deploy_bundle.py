@@ -33,7 +33,8 @@ class DeployBundle:
     """An application's spec, the large files to upload with it, and notes for the user.
 
     ``notes`` is keyed by a mount's relative path (``Mount.beside``). General notes have the key "". ``users`` has the
-    services that mount each such path. ``copies`` has the writable ones.
+    services that mount each such path. ``copies`` has the writable ones, and ``edited`` those of them whose hosts may
+    lack an edit.
     """
 
     spec: Spec
@@ -41,6 +42,7 @@ class DeployBundle:
     notes: Mapping[str, list[str]] = field(default_factory=dict)
     users: Mapping[str, Collection[str]] = field(default_factory=dict)
     copies: Mapping[str, OwnCopy] = field(default_factory=dict)
+    edited: Collection[str] = ()
 
     def with_notes(self, answer: DeployReply) -> DeployReply:
         """Return the agent's response to a deploy with this bundle's notes added.
@@ -92,11 +94,11 @@ def create_bundle(
         for mount in _relative_mounts(spec)
     }
     with progress_message("scanning relative bind mounts"):
-        spec = _pack_mounts(spec, relative_mounts, planned)
+        spec, edited = _pack_mounts(spec, relative_mounts, planned)
     notes |= relative_mounts.notes
     if arguments["dry_run"]:
         notes |= {path: [plan, *notes.get(path, ())] for path, plan in relative_mounts.plans.items()}
-    return DeployBundle(*artifacts.embed_small_files(asking(spec)), notes, users, relative_mounts.copies)
+    return DeployBundle(*artifacts.embed_small_files(asking(spec)), notes, users, relative_mounts.copies, edited)
 
 
 def _with_caches(spec: Spec, with_partition: frozenset[str]) -> Spec:
@@ -105,8 +107,8 @@ def _with_caches(spec: Spec, with_partition: frozenset[str]) -> Spec:
     return replace(spec, services=tuple(as_cache(each) if each.name in names else each for each in spec.services))
 
 
-def _pack_mounts(spec: Spec, mounts: RelativeMounts, planned: Callable[[Spec], DeployReply]) -> Spec:
-    """Return ``spec`` with archives of the relative bind mounts that must be uploaded.
+def _pack_mounts(spec: Spec, mounts: RelativeMounts, planned: Callable[[Spec], DeployReply]) -> tuple[Spec, list[str]]:
+    """Return ``spec`` with archives of the relative bind mounts that must be uploaded, and the edited paths.
 
     ``planned`` runs a dry run, which reports the paths that the cluster does not need. Those paths cause no error, and
     writable ones are not packed. Raises ``BadInput`` if a required path cannot be uploaded.
@@ -114,7 +116,7 @@ def _pack_mounts(spec: Spec, mounts: RelativeMounts, planned: Callable[[Spec], D
     spec = revised(spec, mounts.scan)
     writable = {mount.beside for mount in _relative_mounts(spec) if mount.imprint not in ("", UNKNOWN)}
     if not (writable or mounts.obstacles or mounts.missing):
-        return spec
+        return spec, []
     answer = planned(revised(spec, lambda service: _as_if_packed(service, mounts.obstacles)))
     at_hosts = set(answer.get("host_paths", ()))
     wanted = writable - at_hosts - set(answer.get("seeds_needless", ()))
@@ -129,7 +131,7 @@ def _pack_mounts(spec: Spec, mounts: RelativeMounts, planned: Callable[[Spec], D
         problems = tuple(_upload_error(path, mounts.obstacles[path]) for path in paths)
         hint = "or copy the files to the hosts and mount them by absolute path"
         raise BadInput(f"cannot upload {', '.join(map(shown_path, paths))}; nothing was deployed", problems, hint)
-    return spec
+    return spec, sorted(updated.union(answer.get("kept_mounts", ())))
 
 
 def _as_if_packed(service: Service, obstacles: Mapping[str, CannotUpload]) -> Service:

@@ -1,127 +1,110 @@
-"""Ask which edits of the writable relative bind mounts have not reached their hosts, and say how to get them there."""
+"""Refuse a deploy whose edits of a writable relative bind mount would not reach its hosts, and check that they did."""
 
 from __future__ import annotations
 
 import os
-import posixpath
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 from urllib.parse import unquote_to_bytes
 
 from gary.cli.connection.client import Client
-from gary.cli.exit_codes import AgentUnreachable
-from gary.cli.terminal import print_stderr
-from gary.cli.uploads.relative_mounts import OwnCopy
-from gary.model.errors import CommandError
+from gary.cli.exit_codes import NotConverged, Refused
+from gary.core.client.code_edits import WRITTEN, staying_behind
 from gary.protocol import operations as ops
 from gary.spec.files import shown_path
-from gary.spec.host_data import FILE
-from gary.spec.upload_modes import modes_in
+from gary.spec.host_data import code_paths
 from gary.text.shell_commands import shell_command
 from gary.uploads.content_hashes import identity_of
 
 if TYPE_CHECKING:
+    from gary.cli.uploads.deploy_bundle import DeployBundle
     from gary.protocol.replies.deploy import DeployReply
     from gary.protocol.replies.uploads import LeftEdits
 
 _SHOWN_MAX: Final = 10
 _NOT_RESTARTED: Final = "not_restarted"
-_COPYABLE: Final = ("written", "checkout", "unreadable", "old_modes")
 
 
 @dataclass(frozen=True, slots=True)
-class EditReport:
-    """``copies``: the user's copy of each writable path."""
-
+class EditCheck:
     agent: Client
-    copies: Mapping[str, OwnCopy]
+    bundle: DeployBundle
 
-    def added_to(self, answer: DeployReply) -> DeployReply:
-        """Return the plan of a deploy with the edits that stay behind."""
-        rows = [row for row in self._ask(answer, answer.get("kept_mounts", ())) if row["cause"] != _NOT_RESTARTED]
-        return {**answer, "left_edits": rows} if rows else answer
+    def check_planned(self) -> list[LeftEdits]:
+        """Return the edits that stay behind because the file calls their paths data. Raises ``Refused`` for others."""
+        spec = self.bundle.spec
+        lacked = (row for row in self._ask(self.bundle.edited) if row["cause"] != _NOT_RESTARTED)
+        rows = list(staying_behind(lacked, code_paths(spec.services)))
+        if lines := [line for row in rows if not self._is_data(row["path"]) for line in self._refusal(row)]:
+            raise Refused(f"cannot deploy {spec.name}: your edits would not arrive; nothing was changed", *lines)
+        return rows
 
-    def print_planned(self, answer: DeployReply) -> None:
-        self._print(answer["name"], answer.get("left_edits", ()))
+    def check_arrived(self, answer: DeployReply) -> None:
+        """Raise ``NotConverged`` if a service has written to a path since the plan, and kept an edit out."""
+        paths = {*answer.get("kept_mounts", ()), *answer.get("updated_mounts", ())}
+        rows = list(self._ask(path for path in sorted(paths) if not self._is_data(path)))
+        slots = self.agent.call(ops.STATUS, app=answer["name"])["slots"] if rows else ()
+        running = {each["slot"] for each in slots if each["node"]}  # Any other gets its edits when it starts.
+        if lines := [line for row in rows if row["slot"] in running for line in self._failure(row)]:
+            raise NotConverged(f"{answer['name']} was deployed, but your edits have not arrived", *lines)
 
-    def print_missing(self, answer: DeployReply) -> None:
-        """Check a finished deploy. A service may have written to a path after the plan was made."""
-        known = {(row["path"], row["node_name"]) for row in answer.get("left_edits", ())}
-        rows = self._ask(answer, answer.get("updated_mounts", ()))
-        self._print(answer["name"], (row for row in rows if (row["path"], row["node_name"]) not in known))
-
-    def _ask(self, answer: DeployReply, paths: Iterable[str]) -> Iterator[LeftEdits]:
-        for path in (path for path in paths if path in self.copies):
-            copy = self.copies[path]
+    def _ask(self, paths: Iterable[str]) -> Iterator[LeftEdits]:
+        for path in (path for path in paths if path in self.bundle.copies):
+            copy = self.bundle.copies[path]
             own = {"imprint": copy.imprint, "files": copy.files, "identity": identity_of(Path(copy.source)) or None}
             own["modes"] = copy.modes or None
-            try:
-                yield from self.agent.call(ops.LEFT_EDITS, app=answer["name"], path=path, **own)["hosts"]
-            except (CommandError, AgentUnreachable) as error:
-                print_stderr(f"warning: cannot check whether your edits in {shown_path(path)} arrive: {error.message}")
+            yield from self.agent.call(ops.LEFT_EDITS, app=self.bundle.spec.name, path=path, **own)["hosts"]
 
-    def _print(self, app: str, rows: Iterable[LeftEdits]) -> None:
-        for row in rows:
-            print_stderr(*warning_lines(app, row, self.copies[row["path"]]))
+    def _is_data(self, path: str) -> bool:
+        services = self.bundle.spec.services
+        return any(
+            mount.beside == path and mount.target in each.include_data for each in services for mount in each.mounts
+        )
+
+    def _is_code(self, row: LeftEdits) -> bool:
+        return row["cause"] == WRITTEN and row["path"] in code_paths(self.bundle.spec.services)
+
+    def _refusal(self, row: LeftEdits) -> Iterator[str]:
+        path, service = shown_path(row["path"]), row["slot"].partition("/")[0]
+        yield from _edit_lines(f"{path}:", row)
+        if self._is_code(row):
+            source, slot = self.bundle.copies[row["path"]].source, f"{self.bundle.spec.name}/{row['slot']}"
+            command = shell_command("gary cp {}/FILE {}:{}/FILE", source, slot, row["target"].rstrip("/"))
+            if row["edits"][0]["name"] == ".":
+                command = shell_command("gary exec {} -i -- dd of={} < {}", slot, row["target"], source)
+            yield "If such a file is data, such as a database or a log, let the service keep it in a volume."
+            yield f"Otherwise make both copies equal. To overwrite the service's, run: {command}"
+            return
+        yield f"Say what {path} is, in the x-gary of {service}:"
+        if row["cause"] == WRITTEN:
+            yield f"  code: [{path}]          your edits arrive, and the service's other files stay"
+        yield f"  include_data: [{path}]  it is the service's data, and your edits stay behind"
+        yield "If the service need not write there, add ':ro' to the mount instead."
+
+    def _failure(self, row: LeftEdits) -> Iterator[str]:
+        yield from _edit_lines(f"{shown_path(row['path'])}:", row)
+        if row["cause"] == _NOT_RESTARTED or (self._is_code(row) and not any(e["is_conflict"] for e in row["edits"])):
+            service = f"{self.bundle.spec.name}/{row['slot'].partition('/')[0]}"
+            yield f"To apply them, run: {shell_command('gary restart {}', service)}"
+        else:
+            yield "To see your choices, deploy again."
 
 
 def rollback_warnings(rows: Iterable[LeftEdits]) -> Iterator[str]:
-    """There is no local copy of the earlier files, so these lines offer no commands."""
+    """A rollback is not refused, because its other changes may be urgent."""
     for row in rows:
-        yield f"warning: the rollback's changes to {shown_path(row['path'])} stay behind, because {row['reason']}"
-        if any(edit["name"] != "." for edit in row["edits"]):
-            yield from _edit_lines(row)
+        yield from _edit_lines(
+            f"warning: the rollback's changes to {shown_path(row['path'])} stay behind, because", row
+        )
 
 
-def _edit_lines(row: LeftEdits) -> Iterator[str]:
-    shown = row["edits"][:_SHOWN_MAX]
+def _edit_lines(subject: str, row: LeftEdits) -> Iterator[str]:
+    yield f"{subject} {row['reason']}"
+    shown = row["edits"][:_SHOWN_MAX] if any(edit["name"] != "." for edit in row["edits"]) else []
     for edit in shown:
         conflict = f" (also changed on {row['node_name']})" if edit["is_conflict"] else ""
-        yield f"  {edit['change']:7} {_name(edit['name'])}{conflict}"
+        yield f"  {edit['change']:7} {os.fsdecode(unquote_to_bytes(edit['name']))}{conflict}"
     if shown and row["count"] > len(shown):
         yield f"  and {row['count'] - len(shown)} more"
-
-
-def warning_lines(app: str, row: LeftEdits, copy: OwnCopy) -> list[str]:
-    lines = [f"warning: your edits in {shown_path(row['path'])} stay behind, because {row['reason']}"]
-    slot, is_file = f"{app}/{row['slot']}", copy.imprint.startswith(FILE)
-    shown = [(_name(edit["name"]), edit) for edit in row["edits"][:_SHOWN_MAX] if not is_file]
-    lines += () if is_file else _edit_lines(row)
-    if row["cause"] == _NOT_RESTARTED:
-        return [*lines, f"To apply them, run: {shell_command('gary restart {}', slot.rpartition('/')[0])}"]
-    if row["cause"] not in _COPYABLE:
-        return lines
-    chmods = list(_chmod_commands(slot, row, copy))
-    if is_file and chmods and row["count"] == 1:
-        return [*lines, "To apply its new mode, run:", *chmods]
-    if is_file:
-        command = shell_command("gary exec {} -i -- dd of={} < {}", slot, row["target"], copy.source)
-        return [*lines, f"If it is no database, and the service's version may be overwritten, run: {command}", *chmods]
-    if not shown or any(edit["is_conflict"] for _, edit in shown):
-        command = shell_command("gary cp {}/FILE {}:{}/FILE", copy.source, slot, row["target"].rstrip("/"))
-        return [*lines, f"Never copy the files of a database. To overwrite another file, run: {command}"]
-    copied = [name for name, edit in shown if edit["change"] in ("added", "changed")]
-    deleted = [posixpath.join(row["target"], name) for name, edit in shown if edit["change"] == "deleted"]
-    commands = _commands(slot, copy.source, row["target"], copied, deleted)
-    return [*lines, "Unless they belong to a database, apply the listed edits with:", *commands, *chmods]
-
-
-def _commands(slot: str, source: str, target: str, copied: Sequence[str], deleted: Sequence[str]) -> Iterator[str]:
-    if deleted:  # A directory may take the place of a deleted file.
-        yield f"  {shell_command('gary exec {} rm {}', slot, deleted)}"
-    if copied:  # Unlike a copy of single files, this creates their directories.
-        pack = shell_command("tar -c -C {} {}", source, [f"./{name}" for name in copied])
-        yield f"  {pack} | {shell_command('gary cp - {}:{} --archive', slot, target)}"
-
-
-def _chmod_commands(slot: str, row: LeftEdits, copy: OwnCopy) -> Iterator[str]:
-    modes, paths = modes_in(copy.files or {}), dict[str, list[str]]()
-    for name in (edit["name"] for edit in row["edits"][:_SHOWN_MAX] if edit["change"] == "mode"):
-        paths.setdefault(modes[name], []).append(posixpath.normpath(posixpath.join(row["target"], _name(name))))
-    return (f"  {shell_command('gary exec {} chmod {} {}', slot, mode, names)}" for mode, names in paths.items())
-
-
-def _name(quoted: str) -> str:
-    return os.fsdecode(unquote_to_bytes(quoted))

@@ -17,7 +17,7 @@ from gary.spec import Mount, MountType, Payload, Service, Spec
 from gary.spec.files import shown_path
 from gary.spec.host_data import UNKNOWN, has_initial_contents, is_within
 from gary.spec.upload_modes import hash_modes
-from gary.uploads.content_hashes import LISTED_FILES_MAX, file_digests, file_modes, hash_of, portable
+from gary.uploads.content_hashes import BYTECODE_CACHE, LISTED_FILES_MAX, file_digests, file_modes, hash_of, portable
 
 _NAMED_MAX = 3
 
@@ -74,7 +74,7 @@ class RelativeMounts:
         def filled(mount: Mount) -> Mount:
             if not mount.imprint or mount.beside not in wanted:
                 return mount
-            is_packed = (mount.source,) in self._payloads
+            is_packed = (mount.source, False) in self._payloads
             payload = self._payload(mount, {}, is_whole=mount.beside not in updated)
             if payload and not is_packed:  # The user may have saved a file since the scan.
                 self.copies[mount.beside] = self._read_copy(mount.source)
@@ -141,12 +141,13 @@ class RelativeMounts:
         return mount.of_the_host()
 
     def _payload(self, mount: Mount, mount_points: Mapping[str, bool], *, is_whole: bool = False) -> Payload | None:
-        key = mount.source, *sorted(mount_points.items())
+        key = mount.source, mount.read_only, *sorted(mount_points.items())
         if key in self._payloads or mount.beside in self.obstacles:
             return self._payloads.get(key)
         data = [source for source in self._written if not is_whole and is_within(source, mount.source)]
         try:
-            tree = survey(Path(mount.source), self._size_bytes_max, data)
+            # No edit replaces a cache in a writable path, so an uploaded one could outlive its source.
+            tree = survey(Path(mount.source), self._size_bytes_max, data, () if mount.read_only else (BYTECODE_CACHE,))
             with progress_message(f"packing {shown_path(mount.beside)} ({_size_summary(tree)})"):
                 self._payloads[key] = self._artifacts.add_archive(shown_path(mount.beside), packed(tree, mount_points))
         except CannotUpload as obstacle:

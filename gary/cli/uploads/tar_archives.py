@@ -52,8 +52,8 @@ class Tree:
         return sorted(name for name, end in ends.items() if posixpath.normpath(end).partition("/")[0] in ("", ".."))
 
 
-def survey(root: Path, size_bytes_max: int, without: Container[str] = ()) -> Tree:
-    """List the files under ``root`` without reading them, skipping the absolute paths in ``without``.
+def survey(root: Path, size_bytes_max: int, without: Container[str] = (), without_names: Container[str] = ()) -> Tree:
+    """List the files under ``root`` without reading them, except the absolute paths ``without`` and ``without_names``.
 
     Symlinks are not followed, except ``root`` itself. Raises ``CannotUpload`` if the total exceeds ``size_bytes_max``
     or a directory is unreadable.
@@ -66,7 +66,8 @@ def survey(root: Path, size_bytes_max: int, without: Container[str] = ()) -> Tre
             if entry is not None and entry.isdir():
                 prefix = "" if name == "." else f"{name}/"
                 with os.scandir(path) as listing:
-                    pending += ((child.path, prefix + child.name) for child in listing if child.path not in without)
+                    children = (each for each in listing if each.path not in without and each.name not in without_names)
+                    pending += ((child.path, prefix + child.name) for child in children)
         except OSError as error:
             raise _unreadable(name, error) from error
         if entry is None:

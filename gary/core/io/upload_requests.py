@@ -30,6 +30,7 @@ class UploadedPath:
     - ``mount_points``: likewise, where the engine may have created an empty file for another mount.
     - ``size_bytes_max``: a path with more contents cannot be an upload, and is not read.
     - ``uploads``: the known uploads. A mode that differs between them is one that the user has changed.
+    - ``is_code``: the file lists it under ``code``, so each file that is as in one of the ``uploads`` may be edited.
     """
 
     source: str
@@ -37,6 +38,7 @@ class UploadedPath:
     mount_points: frozenset[str] = frozenset()
     size_bytes_max: int = 0
     uploads: tuple[Payload, ...] = ()
+    is_code: bool = False
 
 
 @dataclass(frozen=True, slots=True)

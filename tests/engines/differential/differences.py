@@ -135,10 +135,9 @@ HOSTS = (
     ),
     Row(
         "written bind mounts",
-        "Once a service has written to a relative path, that is its data. A deploy then names the edits that stay "
-        "behind.",
+        "Once a service has written to a relative path, your edits there are refused until the file "
+        "[says whether it is code or data](operating/data.md#relative-bind-mounts).",
         "Your copy of a database must not be merged into the service's.",
-        excuses=(excuses.edit_in_written_directory,),
     ),
     Row(
         "absolute bind mounts",

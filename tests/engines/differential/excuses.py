@@ -49,12 +49,6 @@ def replaced_dependent(mismatch: Mismatch) -> bool:
     return is_due and _is_of_new_container(mismatch)
 
 
-def edit_in_written_directory(mismatch: Mismatch) -> bool:
-    written = mismatch.definition.get("environment", {}).get("WRITES", "").split()
-    is_old = set(mismatch.gary) == {"edition-1"} and set(mismatch.compose) == {"edition-2"}
-    return _is_in(mismatch, *written) and is_old
-
-
 def mode_of_secret(mismatch: Mismatch) -> bool:
     is_secret = mismatch.fact in ("mode /run/secrets/password", "mode /m/rules")
     return is_secret and set(mismatch.compose) == {"644 0:0"} and set(mismatch.gary) == {"444 0:0"}

@@ -204,6 +204,7 @@ def written_directory(draft: Draft) -> None:
     draft.movable.append(service)
     if draft.rng.random() < 0.5:
         draft.edits.append(draft.file("state/seed"))
+        draft[service].setdefault("x-gary", {})["code"] = ["/m/state"]
 
 
 def absolute_directory(draft: Draft) -> None:

@@ -43,6 +43,7 @@ def subjects(action, program, fact, compose, gary, *, edited="", moved=()):
 FAULTS = {
     "an edit does not arrive": (Action.DEPLOY, "web", "file /m/site/index.html", NEW, OLD, {"edited": SITE}),
     "an edit replaces another service": (Action.DEPLOY, "db", "starts", "", "1", {"edited": SITE}),
+    "an edit stays behind": (Action.DEPLOY, "web", "file /m/state/seed", NEW, OLD, {"edited": STATE}),
     "an edit deletes data": (Action.DEPLOY, "web", "file /m/state/web", MARK, "", {"edited": STATE}),
     "a deploy replaces an unchanged service": (Action.DEPLOY, "web", "starts", "", "1", {}),
     "a restart loses the container's files": (Action.RESTART, "web", "file /tmp/web", MARK, "", {}),
@@ -59,7 +60,6 @@ FAULTS = {
 }
 DIFFERENCES = {
     "default hostname": (Action.DEPLOY, "web", "hostname", "0123456789ab", "shop-web-1", {}),
-    "written bind mounts": (Action.DEPLOY, "web", "file /m/state/seed", NEW, OLD, {"edited": STATE}),
     "moved replicas": (Action.DRAIN, "web", "file /tmp/web", MARK, "", {"moved": ["web"]}),
     "finished programs": (Action.DEPLOY, "import", "starts", "1", "", {}),
 }

@@ -157,17 +157,21 @@ def test_the_chosen_hosts_data_wins_and_edits_arrive_until_the_service_writes(
     file["services"]["web"]["deploy"]["placement"] = {"constraints": [f"node.hostname == {home.name}"]}
     (mine / "compose.yaml").write_text(json.dumps(file))
     assert f"./data already exists on {home.name}" in str(deploy("one ", "real one seed "))
+    (theirs / "seed" / "__pycache__").mkdir()
+    (theirs / "seed" / "__pycache__" / "first.pyc").write_text("bytecode")
     (mine / "seed" / "first").write_text("later ")
     deploy("two ", "real one seed two later ")
     (theirs / "word").write_text("written ")
     (theirs / "seed" / "own").touch()
-    (mine / "seed" / "first").rename(mine / "seed" / "second")
-    left = deploy("three ", "real one seed two later ")["left_edits"]
-    assert [(row["path"], *edit.values()) for row in left for edit in row["edits"]] == [
-        ("seed", "first", "deleted", False),
-        ("seed", "second", "added", False),
-        ("word", ".", "changed", True),
-    ]
+    (mine / "seed" / "first").write_text("last ")
+    (mine / "word").write_text("three ")
+    refused = deployer.agent.run("deploy", str(project / "compose.yaml"))
+    assert (refused.exit_code, "changed first" in refused.talk, "code: [./seed]" in refused.talk) == (5, True, True)
+    file["services"]["web"]["x-gary"] = {"code": ["./seed"], "include_data": ["./word"]}
+    (mine / "compose.yaml").write_text(json.dumps(file))
+    left = deploy("three ", "real one seed two later written last ")["left_edits"]
+    assert [(row["path"], *edit.values()) for row in left for edit in row["edits"]] == [("word", ".", "changed", True)]
+    assert (theirs / "seed" / "own").exists()
     assert (theirs / "word").read_text() == "written "
     assert (mine / "data" / "rows").read_text() == "sample "
 

@@ -78,7 +78,7 @@ class Site:
         word = hash_modes(portable((), file_modes(own, 10**6, math.inf, lambda name: False)))
         mount = Mount(MountType.BIND, str(self.path), "/site", imprint=content_hash_of(own), replaces=(*outdated, word))
         return lambda: edits.apply_edits(
-            self.path, self.uploaded, mount, lambda: io.BytesIO(archive), map(io.BytesIO, others)
+            self.path, self.uploaded, mount, lambda: io.BytesIO(archive), lambda: map(io.BytesIO, others)
         )
 
     def deploy(self, files: Files) -> Files:
@@ -336,3 +336,25 @@ def test_no_file_outside_the_path_is_compared(tmp_path: Path) -> None:
     assert inspect_upload(InspectUpload(site.uploaded, (), {"up/other": ()}, ()), None, Policy()).files == {}
     with pytest.raises(MountError, match="invalid file name"):
         inspect_upload(InspectUpload(site.uploaded, (), {"../other": ()}, ()), None, Policy())
+
+
+def test_a_bytecode_cache_is_no_write(tmp_path: Path) -> None:
+    site, cache = Site(tmp_path, OLD), {"__pycache__/index.pyc": "1", "deep/__pycache__/a.pyc": "2"}
+    create(site.path, cache)
+    assert site.deploy(NEW) == NEW | cache
+
+
+@given(TREES, TREES, TREES)
+def test_code_gets_each_edit_and_keeps_the_services_files(first: Files, second: Files, third: Files) -> None:
+    with TemporaryDirectory() as directory:
+        site, own = Site(Path(directory), first), {"log/today": "line"}
+        site.uploaded = replace(site.uploaded, is_code=True)
+        create(site.path, own)
+        assert [site.deploy(each) for each in (second, third)] == [{**second, **own}, {**third, **own}]
+
+
+def test_code_never_overwrites_or_deletes_a_file_that_the_service_has_changed(tmp_path: Path) -> None:
+    site, own = Site(tmp_path, OLD), {"index": "written", "gone": "written", "added": "written"}
+    site.uploaded = replace(site.uploaded, is_code=True)
+    create(site.path, own)
+    assert site.deploy(NEW) == NEW | own

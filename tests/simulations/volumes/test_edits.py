@@ -57,6 +57,19 @@ def test_a_path_follows_the_users_copy_until_the_service_writes_to_it(kind: str)
     assert (on_disks(cluster), causes(cluster, f"{kind}3")) == ([{DATA: f"{kind}written"}], ["written"])
 
 
+def test_code_gets_edits_and_rollbacks_after_a_write() -> None:
+    cluster = cluster_with_data()
+    deploy(cluster, shop(mount := beside("tree:1")))
+    before, home(cluster).files.own[DATA] = containers(cluster), "tree:written"
+    assert deploy(cluster, shop(mount, code=(mount.target,)))["generation"] == 2
+    assert containers(cluster) == before
+    assert deploy(cluster, shop(beside("tree:2"), code=(mount.target,)))["updated_mounts"] == ["data"]
+    assert (on_disks(cluster), before & containers(cluster)) == ([{DATA: "tree:2"}], set())
+    home(cluster).files.own[DATA] = "tree:written"
+    run(cluster, "rollback")
+    assert on_disks(cluster) == [{DATA: "tree:1"}]
+
+
 def with_modes(version: str, modes: str) -> Mount:
     return replace(beside(version), payload=Payload.of(modes.encode()), replaces=(hash_modes({".": f" {modes}"}),))
 

@@ -140,8 +140,14 @@ def uploaded_path(state: State, source: str) -> UploadedPath:
     def relative(paths: set[str]) -> frozenset[str]:
         return frozenset(posixpath.relpath(path, source) for path in paths) - {"."}
 
+    is_code = any(m.source == source and m.target in each.code for each in state.services.values() for m in each.mounts)
     return UploadedPath(
-        source, relative(inner), relative(mount_points), size_bytes + SIZE_MARGIN_BYTES, tuple(uploads.values())
+        source,
+        relative(inner),
+        relative(mount_points),
+        size_bytes + SIZE_MARGIN_BYTES,
+        tuple(uploads.values()),
+        is_code,
     )
 
 

@@ -216,42 +216,70 @@ def left_edits(*edits: tuple[str, str, bool], cause: str = "written") -> dict[st
     return {"hosts": [{**row, "count": len(rows), "edits": rows}]}
 
 
-def test_edits_that_stay_behind_are_named_with_commands_and_not_uploaded(project: Project) -> None:
+CONF = "volumes: ['./conf:/etc/app']"
+
+
+def test_edits_that_would_stay_behind_are_refused_until_the_file_says_data_or_code(project: Project) -> None:
     project.agent.commands.answers["left_edits"] = left_edits(("sub/b", "added", False), ("a%20b", "deleted", False))
-    output = project.deploy("volumes: ['./conf:/etc/app']", seeds_needless=["conf"], kept_mounts=["conf"], changes=[])
+    output = project.deploy(CONF, code=5, seeds_needless=["conf"], kept_mounts=["conf"])
     assert (project.web.mounts[0].payload, {*project.sent("left_edits")["files"]}) == (None, {".", "a", "sub", "sub/b"})
-    assert "warning: your edits in ./conf stay behind, because why added sub/b deleted a b" in output
-    assert output.index("exec shop/web/1 rm '/etc/app/a b'") < output.index("./sub/b | gary ")
+    assert "./conf: why added sub/b deleted a b Say what ./conf is, in the x-gary of web: code: [./conf]" in output
+    assert [operation for operation, _ in project.agent.commands.asked].count("deploy") == 1  # Only the plan.
+    for key in ("code", "include_data"):
+        assert "why" not in project.deploy(f"{CONF}, x-gary: {{{key}: [./conf]}}", kept_mounts=["conf"])
 
 
-@pytest.mark.parametrize(("path", "name", "target"), [("conf", "a", "/etc/app/a"), ("conf/a", ".", "/etc/app")])
-def test_a_new_mode_is_sent_as_an_edit_and_has_a_command(project: Project, path: str, name: str, target: str) -> None:
-    project.deploy(volumes := f"volumes: ['./{path}:/etc/app']")
-    first = project.web.mounts[0]
-    (project.directory / "conf/a").chmod(0o751)
-    (row,) = left_edits((name, "mode", False))["hosts"]
-    project.agent.commands.answers["left_edits"] = {"hosts": [{**row, "path": path}]}
-    output = project.deploy(volumes, seeds_needless=[path], kept_mounts=[path])
-    assert (project.web.mounts[0].imprint, project.web.mounts[0].replaces != first.replaces) == (first.imprint, True)
-    assert f"exec shop/web/1 chmod 751 {target}" in output
-    assert {"tar", "dd"}.isdisjoint(output.split())
-
-
-def test_no_command_overwrites_a_file_that_the_service_has_changed_too(project: Project) -> None:
-    project.agent.commands.answers["left_edits"] = left_edits(("rows", "changed", True), ("wal", "added", False))
-    output = project.deploy("volumes: ['./conf:/etc/app']", seeds_needless=["conf"], kept_mounts=["conf"])
-    assert "changed rows (also changed on b) added wal Never copy the files of a database" in output
-    assert "tar" not in output.split()
-
-
-def test_a_finished_deploy_names_the_edits_that_a_write_has_overtaken(
-    project: Project, commands: PreparedCommands
+@pytest.mark.parametrize(
+    ("path", "name", "command"),
+    [("conf", "rows", "conf/FILE shop/web/1:/etc/app/FILE"), ("conf/a", ".", "shop/web/1 -i -- dd of=/etc/app < ")],
+)
+def test_code_is_refused_if_a_file_has_changed_on_both_sides(
+    project: Project, path: str, name: str, command: str
 ) -> None:
-    commands.answers |= {"status": WHOLE, "left_edits": left_edits(("a", "changed", False))}
-    assert "stay behind" not in project.deploy("volumes: ['./conf:/etc/app']", updated_mounts=["conf"])
-    assert (
-        "your edits in ./conf stay behind" in gary(project.agent, "deploy", project.directory / "compose.yaml").stderr
-    )
+    (row,) = left_edits((name, "changed", True), ("other", "added", False))["hosts"]
+    project.agent.commands.answers["left_edits"] = {"hosts": [{**row, "path": path}]}
+    output = project.deploy(f"volumes: ['./{path}:/etc/app'], x-gary: {{code: [/etc/app]}}", code=5, kept_mounts=[path])
+    assert (command in output, "added other" in output) == (True, False)
+
+
+def test_code_does_not_overwrite_a_hosts_own_checkout(project: Project) -> None:
+    project.agent.commands.answers["left_edits"] = left_edits(("a", "changed", False), cause="checkout")
+    assert "code: [" not in project.deploy(f"{CONF}, x-gary: {{code: [./conf]}}", code=5, kept_mounts=["conf"])
+
+
+@pytest.mark.parametrize(
+    "service",
+    [
+        "volumes: ['./conf:/c:ro'], x-gary: {code: [./conf]}",
+        "volumes: ['/srv/c:/c'], x-gary: {code: [/c]}",
+        "volumes: ['./conf:/c'], x-gary: {code: [./conf], include_data: [/c]}",
+    ],
+)
+def test_only_a_writable_upload_that_is_no_data_can_be_code(project: Project, service: str) -> None:
+    assert "x-gary.code" in project.deploy(service, code=2)
+
+
+def test_a_new_mode_is_an_edit_and_a_bytecode_cache_is_not_uploaded(project: Project) -> None:
+    project.deploy(CONF)
+    first = project.web.mounts[0]
+    write(project.directory, {"conf/sub/__pycache__/b.pyc": "old"})
+    project.deploy(CONF)
+    assert project.web.mounts[0] == first
+    (project.directory / "conf/a").chmod(0o751)
+    project.deploy(CONF)
+    assert (project.web.mounts[0].imprint, project.web.mounts[0].replaces != first.replaces) == (first.imprint, True)
+
+
+@pytest.mark.parametrize(("node", "exit_code"), [("b" * 16, 1), (None, 0)])
+def test_a_deploy_fails_if_a_running_replica_has_not_got_its_edits(
+    project: Project, commands: PreparedCommands, node: str | None, exit_code: int
+) -> None:
+    slots = [{**WHOLE["slots"][0], "slot": "web/1", "node": node}]
+    commands.answers["status"] = {**WHOLE, "slots": slots}
+    commands.answers["left_edits"] = left_edits(("a", "changed", False), cause="not_restarted")
+    project.deploy(CONF, updated_mounts=["conf"])
+    result = gary(project.agent, "deploy", project.directory / "compose.yaml")
+    assert (result.exit_code, "your edits have not arrived" in result.stderr) == (exit_code, exit_code == 1)
 
 
 def test_a_writable_mount_inside_another_is_no_edit_of_the_outer_one(project: Project) -> None:
@@ -259,13 +287,7 @@ def test_a_writable_mount_inside_another_is_no_edit_of_the_outer_one(project: Pr
     project.deploy(volumes)
     first = project.web.mounts[0]
     write(project.directory, {"conf/sub/b": "written"})
+    project.agent.commands.answers["left_edits"] = {"hosts": []}
     project.deploy(volumes, updated_mounts=["conf"])
     assert (project.web.mounts[0].imprint, list(entries(project.web.mounts[0]))) == (first.imprint, [".", "a"])
     assert "sub/b" in entries(first)
-
-
-def test_the_command_for_a_single_file_passes_its_contents_on(project: Project) -> None:
-    (row,) = left_edits((".", "changed", True))["hosts"]
-    project.agent.commands.answers["left_edits"] = {"hosts": [{**row, "path": "conf/a"}]}
-    output = project.deploy("volumes: ['./conf/a:/etc/app']", seeds_needless=["conf/a"], kept_mounts=["conf/a"])
-    assert f"exec shop/web/1 -i -- dd of=/etc/app < {project.directory}/conf/a" in output

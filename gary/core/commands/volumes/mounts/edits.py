@@ -1,7 +1,8 @@
 """Decides whether a deploy sends the user's edits of a writable relative bind mount. No IO.
 
 A path that still has the contents of an upload has not been written, and gets the new upload. Any other is the
-service's data. The host checks that again before each start (``gary.uploads.edits``).
+service's data, unless the file lists it as ``code``. The host checks that again before each start
+(``gary.uploads.edits``).
 """
 
 from __future__ import annotations
@@ -45,7 +46,7 @@ class Obstacle(StrEnum):
 
     def describe(self, hosts: str) -> str:
         return {
-            Obstacle.WRITTEN: f"it has been written on {hosts}, so it is the service's data",
+            Obstacle.WRITTEN: f"it has been written on {hosts}",
             Obstacle.CHECKOUT: f"it was deployed from the checkout on {hosts}, which no other checkout overwrites",
             Obstacle.UNREADABLE: f"on {hosts} it is a symbolic link, unreadable, or too large to check for writes",
             Obstacle.OTHER_TYPE: f"one of your copy and that on {hosts} is a file, and the other is a directory",
@@ -56,7 +57,7 @@ class Obstacle(StrEnum):
 
 @dataclass(slots=True)
 class EditPlan:
-    """``kept``: the paths whose edits some host does not get. ``updated``: those whose edits the hosts are to apply."""
+    """``kept``: the paths whose edits some host may not get. ``updated``: those whose edits the hosts are to apply."""
 
     kept: list[str] = field(default_factory=list)
     updated: list[str] = field(default_factory=list)
@@ -114,6 +115,8 @@ def choose_version(
     client: NodeId,
     name: Callable[[NodeId], str],
     plan: EditPlan,
+    *,
+    is_code: bool,
 ) -> tuple[Mount, list[str]]:
     """Return the last upload of a path or the user's ``mount``, with notes. ``client``: the deploy's host.
 
@@ -128,6 +131,7 @@ def choose_version(
     modes = "" if _has_new_contents(before, mount) else modes_of(mount)
     blocked = {node: why for node in seen if (why := obstacle(state, before, imprint, node, seen[node], modes))}
     plan.kept += [mount.beside] if blocked else []
+    blocked = {node: why for node, why in blocked.items() if not (is_code and why is Obstacle.WRITTEN)}
     # On such a host, the path may be the user's only copy, or the service may have written it.
     having = {
         node

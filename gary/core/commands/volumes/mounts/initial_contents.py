@@ -28,7 +28,7 @@ from gary.model.frozen_text import ORIGINAL_AT
 from gary.model.identity import Generation, NodeId, Slot, service_of
 from gary.spec import Mount, MountType, Service, Spec
 from gary.spec.files import shown_path
-from gary.spec.host_data import EMPTY, FILE, TREE, UNKNOWN, has_initial_contents, is_within
+from gary.spec.host_data import EMPTY, FILE, TREE, UNKNOWN, code_paths, has_initial_contents, is_within
 from gary.spec.upload_modes import modes_of
 
 
@@ -142,10 +142,12 @@ def plan_initial_contents(state: State, spec: Spec, found: PathSearchResult, hos
         path: likeliest_source(mount, found.former[path]) for path, mount in fresh.items() if path in found.former
     }
     spec = with_sources(spec, former)
-    chosen = writable_relative_mounts(spec)
+    chosen, code = writable_relative_mounts(spec), code_paths(spec.services)
     for path in sorted(chosen.keys() & known.keys()):
         before, mount, seen = known[path], chosen[path], found.edited.get(path)
-        chosen[path], notes = choose_version(state, before, mount, seen, hosts.client_node, hosts.name, plan.edits)
+        chosen[path], notes = choose_version(
+            state, before, mount, seen, hosts.client_node, hosts.name, plan.edits, is_code=path in code
+        )
         plan.notes += notes
         # While the deployment is failing, unchanged contents are uploaded again, since all copies may have been lost.
         if chosen[path] is before and not (state.is_failing and before.imprint == mount.imprint):

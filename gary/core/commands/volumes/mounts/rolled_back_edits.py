@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from gary.core.client.code_edits import staying_behind
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.volumes.mounts.carry_over import writable_relative_mounts
 from gary.core.commands.volumes.mounts.edit_search import search_edited, uploaded_files
@@ -17,6 +18,7 @@ from gary.core.deployments.volumes.initial_contents import is_version, later_ver
 from gary.model.frozen_text import IN_PLACE
 from gary.spec import Mount, Spec, fingerprint
 from gary.spec.files import shown_path
+from gary.spec.host_data import code_paths
 from gary.spec.upload_modes import modes_of
 
 if TYPE_CHECKING:
@@ -39,9 +41,12 @@ async def plan_edits(here: CommandedNode, deployment: Deployment, target: Spec) 
     paths = [path for path, mount in earlier.items() if path in current and _is_comparable(current[path], mount)]
     edited = [mount for mount in edited_mounts(state.spec, target) if mount.beside in paths]
     found, chosen = await search_edited(here, deployment, edited) if edited else {}, dict(earlier)
+    code = code_paths(target.services)
     for path in paths:
         before, mount, seen = current[path], earlier[path], found.get(path)
-        chosen[path], _ = choose_version(state, before, mount, seen, "", here.cluster.display_name, edits)
+        chosen[path], _ = choose_version(
+            state, before, mount, seen, "", here.cluster.display_name, edits, is_code=path in code
+        )
         not_rolled_back = f"{shown_path(path)} is not rolled back, because"
         if seen is None:
             if version_of(mount) != version_of(before):
@@ -54,7 +59,8 @@ async def plan_edits(here: CommandedNode, deployment: Deployment, target: Spec) 
     for path in edits.kept:
         mount = earlier[path]
         files = await uploaded_files(here, deployment, mount)
-        result.left += await find_left_edits(here, deployment, current[path], mount.imprint, modes_of(mount), files)
+        rows = await find_left_edits(here, deployment, current[path], mount.imprint, modes_of(mount), files)
+        result.left += staying_behind(rows, code)
     if chosen != earlier and not _may_need_snapshot(state, target, spec := with_uploads(target, chosen)):
         result.spec = spec
     return result
