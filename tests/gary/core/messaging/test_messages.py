@@ -187,7 +187,7 @@ def test_bytes_made_to_break_decoders_are_malformed(payload: bytes) -> None:
 @pytest.mark.parametrize("value", [float("nan"), float("inf"), 1e300, True, "1"])
 def test_a_non_finite_huge_or_mistyped_number_is_malformed(value: object) -> None:
     with pytest.raises(MalformedMessage):
-        decode(msgpack.packb([100 * READS + 8, 1, A, value]))
+        decode(msgpack.packb([8, 1, A, value]))
 
 
 # Advertisements
