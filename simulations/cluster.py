@@ -200,6 +200,7 @@ class Cluster:
             host.labels,
             host.containers_max,
             version=host.version,
+            format=host.format,
             changes_per_epoch=self._changes_per_epoch,
             vouches=host.vouches,
             speaks=host.speaks,

@@ -10,6 +10,7 @@ from gary.core.agent import Agent
 from gary.core.host.host_policy import VOTE_ONLY, Policy
 from gary.core.io.data_requests import GroupNames
 from gary.core.io.effects import Reply
+from gary.model import formats
 from gary.model.host_faults import HostFault
 from gary.model.identity import NodeId
 from gary.network.cluster_socket.base import Listing
@@ -114,6 +115,7 @@ class Host:
     mark: bytes = field(init=False, repr=False)
     labels: Mapping[str, str] = field(default_factory=dict)
     version: str = "simulated"
+    format: int = formats.READS
     speaks: VersionRange = VERSIONS
     containers_max: int = 100
     vouches: bool = True

@@ -425,21 +425,8 @@ LOGS: Operation[containers.LogsReply, containers.LogsItem] = Operation(
 LOCAL_LOGS: Operation[containers.LogsReply, containers.LogsItem] = Operation(
     "local_logs", {_MEMBER: "containers.logs:local_logs"}, "", *_LOGS
 )
-# Gary 0.17 sends these in place of the two above, if it has ``previous``, ``since`` or ``until``.
-FILTERED_LOGS: Operation[containers.LogsReply, containers.LogsItem] = Operation(
-    "filtered_logs", {DEPLOYMENT_KEYS: "containers.logs:logs"}, "", *_LOGS
-)
-PREVIOUS_LOGS: Operation[containers.LogsReply, containers.LogsItem] = Operation(
-    "previous_logs", {DEPLOYMENT_KEYS: "containers.previous_logs:of_all"}, "", *_LOGS
-)
-LOCAL_FILTERED_LOGS: Operation[containers.LogsReply, containers.LogsItem] = Operation(
-    "local_filtered_logs", {_MEMBER: "containers.logs:local_logs"}, "", *_LOGS
-)
 LOCAL_PREVIOUS_LOGS: Operation[containers.LogsReply, containers.LogsItem] = Operation(
     "local_previous_logs", {_MEMBER: "containers.previous_logs:own"}, "", *_LOGS
-)
-LOCAL_FILTERED_PREVIOUS_LOGS: Operation[containers.LogsReply, containers.LogsItem] = Operation(
-    "local_filtered_previous_logs", {_MEMBER: "containers.previous_logs:own"}, "", *_LOGS
 )
 
 # Changes to deployments
@@ -754,7 +741,6 @@ _DRILL = (
 DRILL: Operation[drills.DrillReply, backups.JobStep] = Operation(
     "drill", _DRILL_HANDLERS, f"{_POST}/drill", Field("backup", text(64), None), *_DRILL, traits=_STREAMS
 )
-# This is no argument of ``drill``, because Gary 0.17 would ignore that in a signed command, and use other data.
 DRILL_SNAPSHOT: Operation[drills.DrillReply, backups.JobStep] = Operation(
     "drill_snapshot", _DRILL_HANDLERS, f"{_POST}/snapshots/drill", _ID, *_DRILL, traits=_STREAMS
 )

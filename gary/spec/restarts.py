@@ -5,7 +5,6 @@ A new ``restart_mark`` restarts the containers that exist. A new container label
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection
 from dataclasses import replace
 from typing import Final
@@ -50,12 +49,6 @@ def is_restart(old: Service, new: Service) -> bool:
 def is_restarted_since(old: Service, new: Service) -> bool:
     """Whether ``new`` asks to restart the containers of ``old``."""
     return new.restart_mark not in ("", old.restart_mark)
-
-
-def keeps_containers(version: str) -> bool:
-    """Whether this version of Gary keeps containers through a restart and a stop."""
-    found = re.match(r"([0-9]{1,9})\.([0-9]{1,9})\b", version)
-    return found is None or (int(found[1]), int(found[2])) >= (0, 18)
 
 
 def _marks(service: Service) -> tuple[str, str]:

@@ -29,7 +29,7 @@ from tests.examples import examples
 from tests.simulations.support import app, asked, cluster_of, settled
 
 ANSWER_WAIT_S = 45.0
-STREAMS = ("logs", "events", "local_logs", "local_events", "filtered_logs", "local_filtered_logs", "run")
+STREAMS = ("logs", "events", "local_logs", "local_events", "run")
 NODE_OPERATIONS = {
     name for name, row in ops.OPERATIONS.items() if any(map(row.handler_for, Caller.NODE | Caller.MEMBER))
 }

@@ -16,7 +16,6 @@ from gary.cli.deploy.deploy_steps import (
     print_host_loss,
     wait_and_report,
     wait_for_replication,
-    wait_for_upgrade,
     warn_about_networks,
     warn_before_change,
 )
@@ -170,7 +169,6 @@ def deploy(
 
     connection = connect_early(context.with_resource(contextlib.ExitStack()))
     from gary.cli.deploy.compose_files import ComposeSelection, read_application
-    from gary.cli.deploy.older_nodes import check_no_older_nodes
     from gary.cli.deploy.skipped_services import check_none_is_deployed
     from gary.cli.deploy.unsaved_data import with_unsaved_data_warnings
     from gary.cli.images.drill_builds import with_own_tags
@@ -197,12 +195,9 @@ def deploy(
         found, selected = select(found, named, with_deps=not no_deps)
     else:
         check_none_is_deployed(found, client(context))
-    check_no_older_nodes(client(context), found.spec, is_partial=bool(named))
     found = found if build is False else with_own_tags(found, client(context))
     kept = images_to_keep(found.spec, keep_images or ())
-    body: dict[str, object] = {"dry_run": dry_run, "replace": replace}
-    body |= {"take_over": take_over}
-    body |= {"new_data": True} if new_data else {}  # Gary 0.17 rejects the field.
+    body: dict[str, object] = {"dry_run": dry_run, "replace": replace, "take_over": take_over, "new_data": new_data}
     body |= {"use_data": use_data} if use_data else {}
     body |= {"services": selected} if selected else {}
     outcome = "interrupted; the dry run changed nothing" if dry_run else INTERRUPTED_CHANGE
@@ -243,11 +238,7 @@ def deploy(
         answer = with_unsaved_data_warnings({**answer, "left_edits": left_edits} if left_edits else answer, found)
         answer = {**answer, "services": selected} if selected else answer
         shown = answer if verbose or dry_run or as_json else bundle.without_known_notes(answer)
-        is_planned = dry_run or "waits_for" in answer
-        print_changes(shown, as_json, dry_run=is_planned, warned=warned, with_members=verbose or detach)
-        if "waits_for" in answer:
-            wait_for_upgrade(answer, detach=detach)
-            return
+        print_changes(shown, as_json, dry_run=dry_run, warned=warned, with_members=verbose or detach)
         if not dry_run and not detach:
             flags = {"--replace": replace, "--build": build, "--no-build": build is False}
             flags |= {"--take-over": take_over, "--no-deps": no_deps}

@@ -12,7 +12,7 @@ import typer
 
 from gary.cli.application_names import hint_if_service_name
 from gary.cli.connection.client import Client
-from gary.cli.exit_codes import AgentUnreachable, NotConverged
+from gary.cli.exit_codes import AgentUnreachable
 from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message
 from gary.model.errors import CommandError
 from gary.model.reasons import ReasonCode
@@ -183,13 +183,3 @@ def published_lines(client: Client, app: str, status: StatusReply) -> list[str]:
         print_stderr(f"cannot list the published ports ({error.message}); try: {command}")
         return []
     return address_lines(status, found)
-
-
-def wait_for_upgrade(answer: DeployReply, *, detach: bool) -> None:
-    """Report that a deploy is postponed until other nodes are upgraded. Raises ``NotConverged`` unless ``detach``."""
-    name, nodes, needs = answer["name"], ", ".join(answer["waits_for"]), ", ".join(answer["needs"])
-    message = f"{name}: the deploy is waiting for an upgrade of {nodes} to a Gary version that supports {needs}"
-    if not detach:
-        status = shell_command("gary status {}", name)
-        raise NotConverged(f"{message}.", f"Until then {name} keeps running unchanged; see: {status}")
-    print_stderr(message)

@@ -131,8 +131,6 @@ class Group:
 
     def _vote(self, election: Election) -> None:
         local = self.local
-        if election.term.candidate in local.here.cluster.refused:
-            return  # It would run the services from an outdated document.
         # A store that cannot be opened has no copy to offer. One that is still being opened may have a newer one.
         is_known = not local.saved.has_store or local.store.contents is not None or OpenStore in local.store.errors
         has_waited = local.wait.allows_vote(election, local.record, local.is_due)

@@ -100,9 +100,6 @@ class DeployDetails(TypedDict, total=False):
     stops_failing_over: list[str]
     # With ``take_over``. It is None if there is nothing left to take over.
     take_over: TakeOverFields | None
-    # Gary 0.17 postpones a deploy until these nodes are upgraded.
-    waits_for: list[str]
-    needs: list[str]
     # Added by the client, except in a rollback
     left_edits: list[LeftEdits]
     # Added by the client

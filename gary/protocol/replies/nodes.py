@@ -7,14 +7,13 @@ from gary.protocol.replies.routing import Location
 
 
 class VersionReply(TypedDict):
-    """Peers get none of the optional fields. ``settled`` is the data format that all nodes use."""
+    """Peers get none of the optional fields."""
 
     version: str
     protocol: int
     node: str
     name: str
     cluster: str
-    settled: NotRequired[int]
     engine_socket: NotRequired[str]
     is_key_socket: NotRequired[bool]
 

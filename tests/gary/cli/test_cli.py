@@ -380,16 +380,6 @@ def test_deploy_also_prints_changes_that_stop_no_container(
     assert result.stdout == "shop: would be changed\n  ~ resilience 3 -> 2\n  ~ web: restart policy changed\n"
 
 
-def test_deploy_names_the_nodes_whose_upgrade_it_waits_for(
-    agent: AgentDouble, commands: PreparedCommands, compose_file: Path
-) -> None:
-    commands.answers["deploy"] = DEPLOYED | {"waits_for": ["node-b", "node-c"], "needs": ["services.web.shm_size"]}
-    waited = gary(agent, "deploy", compose_file)
-    assert waited.exit_code == 1
-    assert "upgrade of node-b, node-c to a Gary version that supports services.web.shm_size" in waited.stderr
-    assert gary(agent, "deploy", compose_file, "--detach").exit_code == 0
-
-
 def test_status_names_the_nodes_that_cannot_read_the_deployment(agent: AgentDouble, commands: PreparedCommands) -> None:
     commands.answers["status"] = WHOLE | {"cannot_read": ["node-c"]}
     shown = gary(agent, "status", "shop")

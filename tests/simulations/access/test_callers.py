@@ -23,7 +23,7 @@ _ADMIN = (
     f"{_DEPLOY} accept drill drill_snapshot grant grant_role promote read_backup release remove remove_snapshot "
     "restore restore_snapshot backup_files purge"
 )
-_SIGNED = "filtered_logs hello previous_logs staying summary"
+_SIGNED = "hello staying summary"
 _CLUSTER = "admit drain expel plan_expulsion rotate undrain"
 _NOTIFY = "add_receiver receivers remove_receiver test_receivers"
 _CLUSTER_ADMIN = (
@@ -57,8 +57,8 @@ PERMITTED = {
     "member": f"""
         backup_files drill drill_snapshot run_check snapshot_files
         {_NODES} ask_engine backup_slots begin_move begin_promotion begin_snapshot_restore container_ticket
-        content_holdings content_ticket data_ticket delete_snapshot end_move end_run group_reports local_filtered_logs
-        local_filtered_previous_logs local_logs local_previous_logs local_stats measure_data move_progress offer_slots
+        content_holdings content_ticket data_ticket delete_snapshot end_move end_run group_reports
+        local_logs local_previous_logs local_stats measure_data move_progress offer_slots
         measure_live report resolve_run run run_backup snapshot_ticket start_run accept_findings
         inspect_upload list_upload
     """,

@@ -6,16 +6,10 @@ from typing import Any
 
 import pytest
 
-from gary.core.agent import Agent
-from gary.core.io.effects import Effect
-from gary.core.messaging.messages import Invitation
-from gary.model import formats
 from gary.model.errors import ErrorCode
-from gary.model.identity import Generation
 from gossip import Status
 from simulations.cluster import Cluster
 from simulations.host import Host
-from tests.simulations.support import app
 
 pytestmark = pytest.mark.long
 
@@ -108,32 +102,3 @@ def test_versions_are_compared_by_their_numbers(versions: tuple[str, str], upgra
     cluster.form()
     cluster.run(2.0)
     assert [node["is_upgraded"] for node in cluster.answer(cluster.hosts[0], "upgrade")["nodes"]] == upgraded
-
-
-def test_a_node_declines_a_document_in_a_newer_format_and_asks_for_an_upgrade() -> None:
-    cluster = Cluster(2, seed=1)
-    cluster.form()
-    later, earlier = cluster.hosts
-
-    def invite(agent: Agent, now: float) -> list[Effect]:
-        """Act as a future version of Gary that sends a newer format without checking that the peer can read it."""
-        here = agent.here
-        document = here.blank_document()
-        draft = document.draft()
-        draft.deploy(Generation("life", 1, agent.node), app(1))
-        draft.stay(agent.node)
-        draft.invite(earlier.node)
-        draft.raise_format(formats.READS + 1)
-        document.commit(draft)
-        invitation = Invitation(here.next_number(), here.enrolment.id_of("shop"), (), document.replica.save())
-        here.outbox.send(earlier.node, invitation)
-        return here.take_effects()
-
-    cluster.act(later, invite)
-    cluster.run(2.0)
-    assert earlier.agent is not None
-    assert not earlier.agent.deployments
-    (message,) = [event.message for event in earlier.agent.events if event.kind == "upgrade"]
-    assert message.endswith(
-        f"format {formats.READS + 1}, but this version reads only up to {formats.READS}; upgrade Gary on this node"
-    )

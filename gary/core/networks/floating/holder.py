@@ -57,6 +57,8 @@ RETRY_S = 1.0
 ANNOUNCING_S = 5.0
 REFRESH_S = 60.0
 """How often the holder announces an address without a cause, for routers that never ask again."""
+OLDER_FIRST_S = 15.0
+"""A member of an older format cannot tell its claim. It gets a head start, so that the probe finds it."""
 RANK_DELAY_S = 2.0
 """How long a node leaves the address to each node that ranks before it."""
 CLAIM_DELAY_S = 1.5
@@ -189,7 +191,8 @@ class AddressHolder:
             return True
         if self._wanted_since is None:
             self._wanted_since = here.clock.now
-        return self._is_due(self._wanted_since + len(before) * RANK_DELAY_S * here.pace)
+        has_older = any(here.cluster.reads(node) < here.cluster.reads(here.node) for node in view.refused_members)
+        return self._is_due(self._wanted_since + (len(before) * RANK_DELAY_S + has_older * OLDER_FIRST_S) * here.pace)
 
     @property
     def _may_be_outdated(self) -> bool:
@@ -225,7 +228,7 @@ class AddressHolder:
         elif not (claim := self._claim_service(state)):
             is_ours = has_holder or (has_majority and here.clock.now >= down_at + DOUBT_S * here.pace)
             if self._is_due(self._request_at):
-                request = HoldAddress(self._address, LIFETIME_S, True, not is_ours, True)
+                request = HoldAddress(self._address, LIFETIME_S, True, bool(view.refused_members) or not is_ours, True)
                 self._request(request, is_awaited=bool(lost) or self._may_be_outdated)
         elif lost is None or self._is_due(
             down_at + here.pace * (CLAIM_DELAY_S if has_majority and not may_serve else DOUBT_S)
