@@ -69,9 +69,8 @@ class FactSource:
             present = (container for each in containers.values() for container in each)
             self.ran_on_hold.update(c.labels.slot for c in present if c.state is ContainerState.RUNNING)
         if self.unconfirmed.slots:
-            is_refusing = bool(self.here.cluster.refused_members(state))
             is_synced = self.sync.is_synced_with_all
-            self.unconfirmed.observe(containers, now, wake_up, is_refusing=is_refusing, is_synced=is_synced)
+            self.unconfirmed.observe(containers, now, wake_up, is_refusing=False, is_synced=is_synced)
 
     def about(self, state: State, slot: Slot, service: Service, view: ClusterView | None = None) -> LaunchFacts:
         """Return the facts about a container of ``service`` on ``slot``. Pass ``view`` if it is at hand."""
