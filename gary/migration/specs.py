@@ -9,14 +9,18 @@ from collections.abc import Callable
 from copy import deepcopy
 from typing import Any, Final
 
-from gary.migration import service_labels, system_paths_and_ties
+from gary.migration import copies, service_labels, system_paths_and_ties
 from gary.spec import Spec
 from gary.spec.schema.application import keep_unknown, read_spec
 
 PlainSpec = dict[str, Any]
 """The JSON form of a spec, which omits defaults. ``services`` maps each name to a service."""
 
-STEPS: Final[tuple[Callable[[PlainSpec], None], ...]] = (service_labels.labels_to_fields,)
+STEPS: Final[tuple[Callable[[PlainSpec], None], ...]] = (
+    service_labels.labels_to_fields,
+    copies.drill_to_field,
+    copies.duplicate_to_fields,
+)
 """Each step changes the plain form in place."""
 
 

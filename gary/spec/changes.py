@@ -13,6 +13,7 @@ from gary.spec.caches import leaves_anonymous_data
 from gary.spec.files import File, FileKind, shown_path
 from gary.spec.fingerprints import fingerprint
 from gary.spec.floating_addresses import address_faults
+from gary.spec.isolation import is_isolated
 from gary.spec.limits import REPLICAS_MAX
 from gary.spec.model import (
     Alias,
@@ -32,7 +33,6 @@ from gary.spec.model import (
     Ulimit,
 )
 from gary.spec.replication_faults import replica_count_faults
-from gary.spec.repositories import COPY_OF, lender_of
 from gary.spec.restarts import is_restart
 from gary.spec.schedules import TimeZone
 from gary.spec.stops import as_started, is_stopped
@@ -71,9 +71,7 @@ def changes(old: Spec | None, new: Spec) -> tuple[Change, ...]:
     """
     before = {service.name: service for service in old.services} if old else {}
     after = {service.name: service for service in new.services}
-    isolating: Container[str] = ()
-    if old and lender_of(old.backup) and not lender_of(new.backup):
-        old, isolating = replace(old, backup=None), _ISOLATING
+    isolating = _ISOLATING if is_isolated(old) and not is_isolated(new) else ()
     detail = _differences(_entries(old), _entries(new), isolating)[1] if old else ""
     application = (Change("", Action.UPDATE, detail),) if detail else ()
     listed = (_change(name, before.get(name), after.get(name), isolating) for name in sorted(before | after))
@@ -161,8 +159,6 @@ def _entries(value: Spec | Service) -> dict[str, Any]:
         "start_clock",
     )
     read = {field.name: getattr(value, field.name) for field in fields(value) if field.name not in excluded}
-    if isinstance(value, Service):
-        read |= {"service_labels": tuple(label for label in value.service_labels if label[0] != COPY_OF)}
     return read | dict(value.unread)
 
 

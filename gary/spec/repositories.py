@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import posixpath
 import re
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final
 
@@ -21,10 +21,6 @@ PASSWORD: Final = "RESTIC_PASSWORD"
 SSH_KEY: Final = "SSH_PRIVATE_KEY"
 SSH_HOSTS: Final = "SSH_KNOWN_HOSTS"
 CERTIFICATE: Final = "CA_CERTIFICATE"
-COPY_OF: Final = "gary.copy-of"
-"""The service label that names the original of a duplicate after a deploy has dropped its ``lent`` settings."""
-_LENT: Final = "gary.backup-of."
-"""Begins the name of the secret in ``lent`` settings. The name of the original follows."""
 
 _HOST: Final = r"(?:[A-Za-z0-9](?:[A-Za-z0-9._-]{0,251}[A-Za-z0-9])?|\[[0-9A-Fa-f:.]{2,45}\])"
 _USER: Final = r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,63}"
@@ -105,20 +101,9 @@ def secret_file(name: str, *, external: str = "", value: bytes | None = None) ->
     return File(FileKind.SECRET, name, f"/{name}", payload=payload, external=external)
 
 
-def lent(backup: Backup, original: str) -> Backup:
-    """Return the settings through which a duplicate of ``original`` reads its restore. They make no backups."""
-    return Backup(backup.repository, replace(backup.secret, name=_LENT + original, external="", origin=""))
-
-
-def lender_of(backup: Backup | None) -> str:
-    """Return the application that has ``lent`` these settings, or an empty string."""
-    return backup.secret.name.removeprefix(_LENT) if backup and backup.secret.name.startswith(_LENT) else ""
-
-
-def original_of(spec: Spec | None) -> str:
-    """Return the application of which ``spec`` is, or once was, a duplicate. Empty if there is none."""
-    labels = dict(label for service in (spec.services if spec else ()) for label in service.service_labels)
-    return lender_of(spec.backup if spec else None) or labels.get(COPY_OF, "")
+def restore_source(spec: Spec | None) -> Backup | None:
+    """Return the settings of the repository from which ``spec`` is restored."""
+    return None if spec is None else (spec.restore and spec.restore.source) or spec.backup
 
 
 def repository(address: str, secret: bytes) -> Repository:

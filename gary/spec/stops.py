@@ -51,10 +51,6 @@ def with_needed(spec: Spec, names: Iterable[str], needs: Callable[[Service], Ite
     return needed
 
 
-def with_label(service: Service, name: str, value: str) -> Service:
-    return replace(service, service_labels=tuple(sorted({**dict(service.service_labels), name: value}.items())))
-
-
 def _as_stopped(service: Service) -> Service:
     if service.unread:
         reason = "it was written by a newer version of Gary; stop the service from a node with that version"

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from gary.core.io.drill_requests import CopyFromSnapshots, DeleteDrillData, DrillDisk, InspectDrillDisk
 from gary.spec.host_data import TREE, is_within
+from gary.spec.isolation import owns
 from simulations.clock import Clock
 from simulations.content.data_copies import COPY_S, STEP_S, Steps, users_of
 from simulations.content.host_data import key_of
@@ -50,7 +52,10 @@ class DrillData:
         data = host.data
         if any(staged.request.owner.deployment == request.deployment for staged in data.staged.values()):
             raise ContentFailed("its unfinished copy has not been removed")
-        keys = {*_volumes(host, request.deployment), *filter(request.drill.owns, (*data.contents, *host.files.own))}
+        keys = {
+            *_volumes(host, request.deployment),
+            *filter(partial(owns, request.drill), (*data.contents, *host.files.own)),
+        }
         if users_of(host, keys, self._clock.now):
             raise ContentFailed("a container uses a volume")
         for key in sorted(keys):

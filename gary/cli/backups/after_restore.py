@@ -14,7 +14,7 @@ from gary.protocol import operations as ops
 from gary.protocol.operations import Operation
 from gary.spec import Spec, from_stored_json
 from gary.spec.domains import PROXY_NETWORK, domains_in
-from gary.spec.repositories import lender_of
+from gary.spec.isolation import is_isolated
 from gary.text.host_and_port import split_address
 from gary.text.shell_commands import shell_command
 
@@ -33,7 +33,7 @@ class Step(TypedDict):
 def missing_steps(agent: Client, found: ReadBackupReply, secret_file: Path | None) -> list[Step]:
     """Return the steps in the order in which to take them."""
     spec = from_stored_json(found["spec"])
-    if lender_of(spec.backup):
+    if is_isolated(spec):
         what = "Ports, domains, schedules, backups and connections to the outside. To add them, deploy a file for it"
         return [Step(kind="cut_off", what=what, command=shell_command("gary deploy FILE --name {}", spec.name))]
     paused = list(_paused(spec)) if found["pauses_schedule"] else []

@@ -18,8 +18,9 @@ from gary.model.errors import CommandError, ErrorCode, GaryError
 from gary.model.versions import UPGRADE_GUIDE
 from gary.protocol import operations as ops
 from gary.spec import from_stored_json, to_json
+from gary.spec.isolation import is_isolated
 from gary.spec.limits import INLINE_BYTES_MAX
-from gary.spec.repositories import lender_of, repository
+from gary.spec.repositories import repository
 from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
@@ -113,7 +114,7 @@ def finish_restore(
 ) -> RestoreStatus:
     """Wait until all data is back, however long that takes, and then as for a deploy. Return the last state."""
     app, started, spec = answer["name"], time.monotonic(), from_stored_json(found["spec"])
-    original = lender_of(spec.backup)
+    original = spec.copy_of if is_isolated(spec) else ""
     again = shell_command("gary restore {} {}", original or app, {"--name": app} if original else {})
     with explain_ctrl_c("interrupted; the restore continues in the cluster", app):
         restore = _wait_for_data(

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from gary.core.backups.drills.removal import ends_with_command, remove_drill
 from gary.core.backups.node_interface import EXITING, POLL_S, BackupNode
 from gary.core.deployments.backups.backup_history import age_s, backup_of, check_age_s, last_record
-from gary.core.deployments.backups.restores import missing_files, record_of
+from gary.core.deployments.backups.restores import missing_files, record_of, restore_of
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.status.problems import of_backups
 from gary.core.tasks import Future
@@ -136,12 +136,11 @@ class BackupManager:
 
     def _source_for(self, deployment: Deployment) -> PartSource | None:
         """Return where a drill or a duplicate reads its restore."""
-        state = deployment.state
-        if state.drill or not state.original or state.spec is None or state.spec.backup is None:
+        if (restore := restore_of(deployment.state)) is None or restore.source is None:
             return self.drill_sources.get(deployment.id)
         from gary.core.backups.part_sources import LentRepository
 
-        return LentRepository(deployment, state.spec.backup)
+        return LentRepository(deployment, restore.source)
 
     def _watch_disk(self, instance: Deployment) -> None:
         from gary.core.backups.drills.disk_guard import watch_disk

@@ -66,7 +66,7 @@ class PrivateNetworks(Protocol):
     def guests(self, network: DeploymentId) -> Collection[SharedEndpoint]:
         """Return this node's containers that are attached to the shared network, or are about to be."""
 
-    def check(self, deployment: DeploymentId, attachments: Sequence[Attachment]) -> bool:
+    def check(self, deployment: DeploymentId, attachments: Sequence[Attachment], *, is_isolated: bool) -> bool:
         """Whether this host's network is set up for a container. If not, the deployment is evaluated once it is."""
 
     def are_gone(self, deployment: DeploymentId, networks: Iterable[str]) -> bool:

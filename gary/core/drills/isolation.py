@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Final
 
 from gary.core.deployments.networks.addresses import networks_of
@@ -17,6 +18,7 @@ from gary.core.host.host_policy import host_use
 from gary.model.identity import Slot, index_of, service_of
 from gary.spec.drills import Drill, digest
 from gary.spec.host_data import has_home, host_sources, is_anonymous, source_of, sources, written_data
+from gary.spec.isolation import owns, path_prefix
 from gary.spec.limits import HOST_NAME
 from gary.spec.model import (
     Alias,
@@ -75,7 +77,7 @@ class Isolated:
 
 def isolate(spec: Spec, drill: Drill) -> Isolated:
     """Return ``spec`` as ``drill`` runs it, possibly without any service. ``Spec.restore`` stays as it is."""
-    mounts = OwnMounts(spec.services, drill.path_prefix, f"{drill.token}-", drill.owns)
+    mounts = OwnMounts(spec.services, path_prefix(drill), f"{drill.token}-", partial(owns, drill))
     reasons = left_out_services(spec, mounts)
     kept = [each for each in spec.services if each.name not in reasons]
     services, renamed, copies = list[Service](), dict[Slot, Slot](), _data_copies(spec, drill)
@@ -87,16 +89,18 @@ def isolate(spec: Spec, drill: Drill) -> Isolated:
             copy = (index - 1) % count + 1
             services.append(_isolated(_as_replica(spec, service, drill, index, copy), drill, mounts, reasons, copy))
             renamed[f"{service.name}/{index}"] = f"{services[-1].name}/1"
-    isolated = replace(with_own_networks(drill.name, services, drill.owns), resilience=1, restore=spec.restore)
+    isolated = replace(
+        with_own_networks(drill.name, services, partial(owns, drill)), resilience=1, restore=spec.restore, drill=drill
+    )
     left_out = (LeftOut(s.name, reasons[s.name], _has_data(s)) for s in spec.services if s.name in reasons)
     notes = (note for service in kept for note in _notes(spec, service, mounts))
     return Isolated(isolated, tuple(left_out), tuple(notes), renamed)
 
 
-def with_own_networks(name: str, services: Sequence[Service], owns: Callable[[str], bool]) -> Spec:
-    """Return the spec of ``services`` that are ``cut_off``. It may create the host paths that it ``owns``."""
+def with_own_networks(name: str, services: Sequence[Service], is_own: Callable[[str], bool]) -> Spec:
+    """Return the spec of ``services`` that are ``cut_off``. It may create its own host paths."""
     networks = sorted({network for service in services for network in service.networks})
-    paths = sorted({path for service in services for path in host_sources(service) if owns(path)})
+    paths = sorted({path for service in services for path in host_sources(service) if is_own(path)})
     return Spec(
         name,
         tuple(sorted(services, key=lambda service: service.name)),
@@ -143,8 +147,7 @@ def _has_data(service: Service) -> bool:
 
 def _isolated(service: Service, drill: Drill, mounts: OwnMounts, left_out: Collection[str], copy: int) -> Service:
     own = cut_off(service, mounts, left_out, copy)
-    labels = _labels_of_gary((*own.service_labels, drill.label))
-    return replace(own, constraints=(Constraint("node.id", True, drill.node),), service_labels=labels)
+    return replace(own, constraints=(Constraint("node.id", True, drill.node),))
 
 
 def cut_off(service: Service, mounts: OwnMounts, left_out: Collection[str], copy: int) -> Service:
@@ -153,6 +156,7 @@ def cut_off(service: Service, mounts: OwnMounts, left_out: Collection[str], copy
         **{field: getattr(service, field) for field in KEPT},
         replicas=0 if service.schedule else 1 if service.mode is Mode.GLOBAL else service.replicas,
         is_job=service.is_job or bool(service.schedule or service.timeout_s),
+        is_isolated=True,
         partition=Partition.HOLD,
         mounts=tuple(mounts.of(mount, copy) for mount in service.mounts),
         include_data=tuple(sorted({mount.target for mount in written_data(service)} & {*service.include_data})),
@@ -199,7 +203,7 @@ def _data_copies(spec: Spec, drill: Drill) -> dict[str, int]:
     groups, copies = sharing(spec), {}
     for service in spec.services:
         group = [each for each in spec.services if each.name in groups.get(service.name, (service.name,))]
-        if service.replicas and any(map(has_home, group)) and drill.label not in service.service_labels:
+        if service.replicas and any(map(has_home, group)) and not (service.is_isolated and spec.drill == drill):
             copies[service.name] = min(1 if each.share_data else each.replicas for each in group if each.replicas)
     return copies
 

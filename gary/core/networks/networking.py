@@ -123,7 +123,7 @@ class Networking:
         """The deployments that may have network resources on this host."""
         self._changed: set[DeploymentId] = set()
         """The deployments that may have claimed a subnet since they were last checked."""
-        self._connected: set[tuple[str, str]] = set()
+        self._connected: set[tuple[str, str, bool]] = set()
         """The network and address of each container in the last applied configuration."""
         self._present: set[str] = set()
         """The ids of the networks in the last applied configuration."""
@@ -205,8 +205,8 @@ class Networking:
     def guests(self, network: DeploymentId) -> Collection[SharedEndpoint]:
         return self._shared.guests(network)
 
-    def check(self, deployment: DeploymentId, attachments: Sequence[Attachment]) -> bool:
-        is_ready = all((attachment.network, attachment.address) in self._connected for attachment in attachments)
+    def check(self, deployment: DeploymentId, attachments: Sequence[Attachment], *, is_isolated: bool) -> bool:
+        is_ready = all((each.network, each.address, is_isolated) in self._connected for each in attachments)
         if not is_ready:
             self._waiting.add(deployment)
         return is_ready
@@ -398,7 +398,7 @@ class Networking:
         self._is_busy, self._applied = False, wanted
         # After a failure, the rules that isolate a network may be missing. Taken ports do not affect them.
         usable = (network for network in wanted.networks if not (network.is_isolated and failure and not taken))
-        self._connected = {(network.id, client.address) for network in usable for client in network.clients}
+        self._connected = {(each.id, client.address, each.is_isolated) for each in usable for client in each.clients}
         self._present = {network.id for network in wanted.networks}
         waiting, self._waiting = self._waiting, set()
         for id in sorted(waiting & self._deployments.keys()):

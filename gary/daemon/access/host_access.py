@@ -27,8 +27,7 @@ from gary.daemon.access import engine_sockets
 from gary.daemon.work_threads import work_group
 from gary.runtime.base import ContainerRuntime, StartRequest, VolumeRuntime, is_helper_volume, volume_names
 from gary.runtime.errors import StartRefused
-from gary.spec import Service, Spec
-from gary.spec.drills import drill_of
+from gary.spec import Service
 from gary.spec.host_data import APPLICATIONS_DIRECTORY, application_directory, is_application_path, is_within
 from gary.system import shares
 from gary.uploads.directories import MountDirs
@@ -84,10 +83,10 @@ def _check_paths(policy: Policy, application: str, service: Service, own: MountD
         raise StartRefused(f"the file system of {path} does not answer; check its server") from error
     if (strictest := Policy((ALL,)) if service.is_confined else policy).declines:
         check_links(strictest, service, own, application)
-    if drill := drill_of(Spec(application, (service,))):
-        from gary.daemon.drills.drill_paths import check_drill_paths
+    if service.is_isolated:
+        from gary.daemon.drills.isolated_paths import check_isolated_paths
 
-        check_drill_paths(drill, service, own)
+        check_isolated_paths(application, service, own)
     if any(map(is_application_path, paths)):
         close_applications_directory()
 

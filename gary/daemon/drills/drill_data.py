@@ -14,6 +14,7 @@ from gary.model.identity import DeploymentId
 from gary.runtime.errors import RuntimeFailure
 from gary.spec.drills import Drill
 from gary.spec.host_data import application_directory
+from gary.spec.isolation import owns
 from gary.volumes import paths
 from gary.volumes.errors import DataError
 from gary.volumes.sandbox_check import check_copying
@@ -70,7 +71,7 @@ class DrillData:
 
 
 def _own_paths(directory: Path, drill: Drill) -> list[Path]:
-    own = [directory.resolve() / path.name for path in sorted(directory.glob("*")) if drill.owns(str(path))]
+    own = [directory.resolve() / path.name for path in sorted(directory.glob("*")) if owns(drill, str(path))]
     for point in paths.mount_points():
         if any(point.is_relative_to(path) for path in own):
             raise DataError(f"{point} is a mount point; unmount it")

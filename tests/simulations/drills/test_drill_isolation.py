@@ -89,7 +89,7 @@ def test_every_change_leaves_a_drill_isolated_on_its_data():
             kept.ask(operation)
     with pytest.raises(CommandError, match="uses only its own data"):
         kept.ask("deploy", spec=to_json(app(1, name=NAME)), take_over=True)
-    forged = app(1, name="blog-drill", service_labels=(replace(before.drill, original="blog").label,))
+    forged = replace(app(1, name="blog-drill"), drill=replace(before.drill, original="blog"))
     with pytest.raises(CommandError, match="is reserved"):
         kept.ask("deploy", spec=to_json(forged))
 

@@ -226,7 +226,7 @@ def _changed_backups(state: State, spec: Spec) -> Iterator[str]:
         return backup.schedule, backup.timezone.name, backup.keep, backup.max_downtime_s, _file_terms(backup.secret)
 
     if new is None:
-        yield from () if old is None or state.original else ["it turns the backups off"]
+        yield from () if old is None else ["it turns the backups off"]
     elif old is None or old.repository != new.repository:
         yield "it sets the backup repository"
     elif terms(old) != terms(new) or new.is_paused > old.is_paused:

@@ -51,8 +51,9 @@ from gary.protocol import operations as ops
 from gary.runtime.base import volume_names
 from gary.spec import Backup, Restore, Spec
 from gary.spec.hostnames import with_hostnames
+from gary.spec.isolation import is_isolated
 from gary.spec.limits import NAME, SNAPSHOT_ID
-from gary.spec.repositories import lender_of, original_of, repository, secret_file
+from gary.spec.repositories import repository, restore_source, secret_file
 from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
@@ -138,19 +139,19 @@ class Repositories:
         """Get the images and files of a spec from ``read_backup`` out of the snapshot ``content``, and deploy it."""
         name, deployment = _application(here, command, granted)
         spec = parse_spec(command, deployment)
-        content, contents = command["content"] or "", saved_contents(spec)
-        if spec.backup is None or spec.restore is None or (contents and not SNAPSHOT_ID.fullmatch(content)):
+        content, contents, source = command["content"] or "", saved_contents(spec), restore_source(spec)
+        if source is None or spec.restore is None or (contents and not SNAPSHOT_ID.fullmatch(content)):
             raise CommandError(ErrorCode.BAD_REQUEST, "invalid restore: it names no backup", "use 'gary restore'")
         check_backup_secret(spec, command)
         _check_restorable(here, name, deployment)
         await _check_may_overwrite(here, spec, deployment)
-        check_reachable(here, spec.backup, deployment, restores=True)
+        check_reachable(here, source, deployment, restores=True)
         if deployment is not None:
             check_name_available(deployment, spec, command)
         await permitted(here, command, deployment, spec)  # The images of a refused backup must not be loaded.
         if command["dry_run"]:
             return await deploy_spec(here, command, spec, granted)
-        with self._open(here, command, name, spec.backup, "restoring images and uploaded files") as access:
+        with self._open(here, command, name, source, "restoring images and uploaded files") as access:
             if contents:
                 here.supply.stage(access.deployment, contents)
                 await here.tasks.io(RestoreContent(access, content, contents))
@@ -238,8 +239,8 @@ def _check_restorable(here: CommandedNode, name: str, deployment: Deployment | N
 
 async def _check_may_overwrite(here: CommandedNode, spec: Spec, deployment: Deployment | None) -> None:
     """A duplicate may replace only an earlier duplicate of the same application."""
-    original = lender_of(spec.backup)
-    if not original or (deployment is not None and original_of(deployment.state.spec) == original):
+    original, present = spec.copy_of, None if deployment is None else deployment.state.spec
+    if not is_isolated(spec) or (present is not None and present.copy_of == original):
         return
     id, remove = here.enrolment.id_of(spec.name), shell_command("gary remove {} --volumes", spec.name)
     cause = f"that application exists, and is not a duplicate of {original}"

@@ -14,9 +14,8 @@ from gary.core.drills.isolation import Isolated, cut_off, left_out_services, wit
 from gary.core.drills.own_mounts import OwnMounts
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import service_of
-from gary.spec import BackupPart, Partition, PartKind, Service, Spec
+from gary.spec import Backup, BackupPart, Partition, PartKind, Service, Spec
 from gary.spec.host_data import application_directory, is_within
-from gary.spec.repositories import lent
 
 
 def duplicate(spec: Spec, name: str) -> tuple[Spec, list[str]]:
@@ -39,8 +38,9 @@ def duplicate(spec: Spec, name: str) -> tuple[Spec, list[str]]:
             raise _refusal(spec, f"{writer} has data, but {reasons.get(writer, f'it mounts only a part of {part}')}")
     if not services:
         raise _refusal(spec, notes[0])
-    backup, restore = lent(spec.backup, spec.name), replace(spec.restore, parts=tuple(parts))
-    return replace(own, resilience=spec.resilience, backup=backup, restore=restore), notes
+    source = Backup(spec.backup.repository, replace(spec.backup.secret, external="", origin=""))
+    restore = replace(spec.restore, parts=tuple(parts), source=source)
+    return replace(own, resilience=spec.resilience, restore=restore, copy_of=spec.name), notes
 
 
 def _placed(own: Service, original: Service) -> Service:

@@ -27,7 +27,6 @@ from gary.core.volumes.data_users import DataUse
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import DeploymentId, Generation, NodeId, next_clock, service_of
 from gary.spec import Spec
-from gary.spec.repositories import original_of
 
 _OWN_COPY = "if each host has its own on purpose, list it in x-gary.same_everywhere"
 
@@ -35,7 +34,7 @@ _OWN_COPY = "if each host has its own on purpose, list it in x-gary.same_everywh
 async def search_users(here: CommandedNode, state: State, spec: Spec, hosts: Hosts) -> OtherUsers:
     """Ask who else uses the data of ``spec``. What the application already writes is on one of its members."""
     id, before = here.enrolment.id_of(spec.name), named_data(state.spec)
-    original = state.original or original_of(state.spec)
+    original = state.original or (state.spec.copy_of if state.spec else "")
     sought = {
         name: old is None or not old.is_lasting or data.is_replicated > old.is_replicated
         for name, data in named_data(spec).items()

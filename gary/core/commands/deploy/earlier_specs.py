@@ -16,9 +16,7 @@ from gary.core.deployments.documents.state import State
 from gary.model.errors import CommandError, ErrorCode
 from gary.spec import Spec, SpecError
 from gary.spec.pinning import with_pins_of
-from gary.spec.repositories import COPY_OF, lender_of, original_of
 from gary.spec.revisions import with_versions_of
-from gary.spec.stops import with_label
 
 if TYPE_CHECKING:
     pass
@@ -29,8 +27,8 @@ DIGESTS = "the image digests"
 
 def with_carried_over(here: CommandedNode, state: State, spec: Spec) -> Spec:
     """Return ``spec`` with the secret versions, image digests, restart labels and original of earlier deploys."""
-    if not state.drill and (original := lender_of(spec.backup) or original_of(state.spec)):
-        spec = replace(spec, services=tuple(with_label(service, COPY_OF, original) for service in spec.services))
+    if state.spec is not None and not spec.copy_of:
+        spec = replace(spec, copy_of=state.spec.copy_of)
     latest_first = [
         state.specs[generation]
         for generation in sorted(state.specs, key=lambda generation: generation.order, reverse=True)

@@ -41,7 +41,6 @@ from gary.model.identity import DeploymentId, Generation, Slot, next_clock
 from gary.protocol import operations as ops
 from gary.spec import Spec, encode
 from gary.spec.hooks import due_hooks
-from gary.spec.repositories import lender_of
 from gary.spec.restarts import MARK_SIZE_BYTES, restarted
 from gary.text.shell_commands import shell_command
 
@@ -161,7 +160,7 @@ async def update(
     spec, done_jobs = split_done_jobs(without_used_directories(state, spec))
     named = command.arguments.get("services") or state.services
     done_jobs += tuple(rollback["done_jobs"]) if rollback else still_done(state, action, spec, named)
-    if action == ops.DEPLOY.name and lender_of(state.spec.backup):
+    if action == ops.DEPLOY.name and state.original and not state.drill:
         from gary.core.commands.deploy.to_duplicate import unchanged_jobs
 
         done_jobs += unchanged_jobs(state, spec)

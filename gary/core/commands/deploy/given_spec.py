@@ -12,7 +12,7 @@ from gary.model.roles import Role
 from gary.protocol import operations as ops
 from gary.spec import Spec, SpecError
 from gary.spec.domains import declared_domains
-from gary.spec.drills import drill_of
+from gary.spec.isolation import exposed_services
 
 
 def parse_spec(command: Command, deployment: Deployment | None = None) -> Spec:
@@ -47,8 +47,12 @@ async def permitted(here: CommandedNode, command: Command, deployment: Deploymen
         from gary.core.commands.drill_guard import isolated_change
 
         return isolated_change(deployment.state, command, spec).spec
-    if drill_of(spec):
-        raise CommandError(ErrorCode.BAD_REQUEST, "invalid spec: the label gary.drill is reserved", "remove the label")
+    if spec.drill:
+        raise CommandError(ErrorCode.BAD_REQUEST, "invalid spec: the field drill is reserved", "use 'gary drill'")
+    if exposed := exposed_services(spec):
+        original = deployment.state.spec.copy_of if deployment and deployment.state.spec else spec.copy_of
+        message = f"cannot connect {spec.name}: {exposed[0]} would still be an isolated copy of {original}"
+        raise CommandError(ErrorCode.REFUSED, message, "deploy a file with all its services")
     return spec
 
 

@@ -23,7 +23,6 @@ from gary.model.identity import DeploymentId
 from gary.protocol import operations as ops
 from gary.spec import Spec
 from gary.spec.changes import changes
-from gary.spec.drills import drill_of
 
 if TYPE_CHECKING:
     from gary.protocol.replies.deploy import DeployDetails, DeployReply
@@ -118,7 +117,7 @@ def _warnings(here: CommandedNode, spec: Spec, state: State | None, command: Com
     if command.operation not in (ops.SCALE, ops.STOP, ops.START):
         warnings += update_json.warnings(None if state is None else state.spec, spec)
         warnings += [] if state is None else update_json.memory_warnings(state, spec, cluster.room)
-    if command.operation is ops.DEPLOY and not drill_of(spec):
+    if command.operation is ops.DEPLOY and not spec.drill:
         warnings += deploy_warnings.failover_warnings(spec, rooms, seeding.waiting)
     return warnings
 

@@ -15,18 +15,18 @@ from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId, Slot
 from gary.spec import Spec, has_home
 from gary.spec.replication_faults import replication_faults, with_groups
-from gary.spec.repositories import Backend, backend_of, repository
+from gary.spec.repositories import Backend, backend_of, repository, restore_source
 
 
 def check_backup_secret(spec: Spec, command: Command) -> None:
     """Raise ``CommandError`` unless the secret of the spec's backup settings has what their repository needs."""
-    if spec.backup is None:
+    if (backup := restore_source(spec)) is None:
         return
-    secret = spec.backup.secret
+    secret = backup.secret
     if secret.payload is None and secret.external and command.has_flag("dry_run"):
         return  # A dry run does not fetch external secrets.
     try:
-        repository(spec.backup.repository, b"" if secret.payload is None else secret.payload.data or b"")
+        repository(backup.repository, b"" if secret.payload is None else secret.payload.data or b"")
     except ValueError as error:
         raise CommandError(ErrorCode.BAD_REQUEST, str(error), f"correct the secret {secret.name}") from error
 
@@ -35,11 +35,11 @@ def with_unfinished_restore(state: State, spec: Spec) -> Spec:
     """Return ``spec`` with the deployment's restore if that is unfinished, and otherwise without one."""
     if not (pending := unfinished(state)):
         return spec if spec.restore is None else replace(spec, restore=None)
-    assert state.spec is not None
-    assert state.spec.backup is not None
-    if state.original and spec.backup != state.spec.backup:
+    if state.original:
         message = f"cannot deploy {spec.name}: the restore of {next(iter(pending))} is not finished"
         raise CommandError(ErrorCode.CONFLICT, message, "wait for it, or give it up with 'gary remove'")
+    assert state.spec is not None
+    assert state.spec.backup is not None
     if spec.backup is None or spec.backup.repository != state.spec.backup.repository:
         message = f"cannot change the backup repository: the restore of {next(iter(pending))} is not finished"
         hint = f"deploy with the repository {state.spec.backup.repository}, or give up the restore with 'gary remove'"
@@ -73,4 +73,4 @@ def directory_homes(spec: Spec, here: NodeId) -> dict[Slot, NodeId]:
 
 
 def _is_in_directory(spec: Spec) -> bool:
-    return spec.backup is not None and backend_of(spec.backup.repository) is Backend.DIRECTORY
+    return (source := restore_source(spec)) is not None and backend_of(source.repository) is Backend.DIRECTORY

@@ -11,7 +11,7 @@ from gary.core.host.host_policy import HostUse, host_use
 from gary.model.identity import DeploymentId
 from gary.runtime.base import Volume, volume_names
 from gary.spec import RuntimeName
-from gary.spec.repositories import Backend, backend_of
+from gary.spec.repositories import Backend, backend_of, restore_source
 
 if TYPE_CHECKING:
     from gary.protocol.replies.diagnostics import HostNeed
@@ -25,8 +25,8 @@ def needs_of(id: DeploymentId, state: State, volumes: Iterable[Volume]) -> Itera
         use = replace(use, resources=(*use.resources, *(f"volume:{name}" for name in sorted(names))))
         if (is_process := service.runtime is RuntimeName.PROCESS) or use != HostUse():
             yield _row(state, service.name, use, is_process=is_process)
-    if state.spec is not None and state.spec.backup is not None:
-        address = state.spec.backup.repository
+    if backup := restore_source(state.spec):
+        address = backup.repository
         is_directory = backend_of(address) is Backend.DIRECTORY
         use = HostUse(paths=(address,)) if is_directory else HostUse(resources=(f"repository:{address}",))
         yield _row(state, None, use, is_process=False)

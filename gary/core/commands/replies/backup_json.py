@@ -21,7 +21,7 @@ from gary.core.deployments.documents.state import State
 from gary.core.replication.failover.records import short_id
 from gary.model.identity import Generation, NodeId
 from gary.spec import BackupMethod, Spec
-from gary.spec.repositories import Backend, backend_of, lender_of
+from gary.spec.repositories import Backend, backend_of
 
 if TYPE_CHECKING:
     from gary.protocol.replies.backups import (
@@ -114,7 +114,7 @@ def deploy_notes(old: Spec | None, new: Spec) -> list[str]:
 
 
 def _notes(spec: Spec) -> list[str]:
-    if spec.backup is None or lender_of(spec.backup):
+    if spec.backup is None:
         has_methods = any(service.backup != BackupMethod() for service in spec.services)
         return ["no backups are made: x-gary.backup is missing at the top of the file"] if has_methods else []
     state = State({Generation("", 0, "0"): spec})

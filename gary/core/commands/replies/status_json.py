@@ -33,7 +33,6 @@ from gary.core.deployments.volumes.home_nodes import home_of
 from gary.model.identity import Generation, NodeId, service_of
 from gary.spec import Pin
 from gary.spec.external import external_files
-from gary.spec.repositories import COPY_OF
 from gary.spec.stops import is_stopped
 
 if TYPE_CHECKING:
@@ -100,7 +99,7 @@ def status(
                 "image": service.image,
                 "pin": None if service.pin is None else _pin(service.pin),
                 "runtime": service.runtime.value,
-                "labels": dict(each for each in service.service_labels if each[0] != COPY_OF),
+                "labels": dict(service.service_labels),
                 "stopped": is_stopped(service),
                 "is_claim": service.name in claims,
                 "containers": containers[service.name],

@@ -35,12 +35,14 @@ def clear(facts: LaunchFacts, purpose: Purpose) -> Clearance | Obstacle:
 
     If no rule applies, the host must confirm the image, the files and the networks. That may begin a check, after which
     the deployment is evaluated again. A replacement does not wait for its networks, because it is not started yet.
+    The networks must be isolated if the service is, and only then.
     """
     assert purpose in Purpose.LAUNCH
     if found := obstacle(facts, purpose):
         return found
     if not facts.here.supply.check(facts.id, facts.service):
         return _UNCHECKED
-    if purpose is not Purpose.REPLACEMENT and not facts.here.networks.check(facts.id, facts.attached.attachments):
-        return _UNCHECKED
-    return Clearance(facts, purpose)
+    is_ready = purpose is Purpose.REPLACEMENT or facts.here.networks.check(
+        facts.id, facts.attached.attachments, is_isolated=facts.service.is_isolated
+    )
+    return Clearance(facts, purpose) if is_ready else _UNCHECKED

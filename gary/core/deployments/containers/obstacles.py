@@ -51,6 +51,7 @@ class Purpose(Flag):
 class ObstacleCode(Enum):
     ENGINE_DOWN = auto()
     ON_HOLD = auto()
+    NOT_ISOLATED = auto()
     DECLINED = auto()
     NO_RANGE = auto()
     CONTENT = auto()
@@ -96,6 +97,11 @@ class Rule:
 
 def _engine_down(facts: LaunchFacts) -> str:
     return "the container engine is down" if facts.is_engine_down else ""
+
+
+def _not_isolated(facts: LaunchFacts) -> str:
+    is_exposed = facts.service.is_isolated and not facts.state.original
+    return "it has the settings of the original, and the duplicate is no longer isolated" if is_exposed else ""
 
 
 def _failing_content(facts: LaunchFacts) -> MissingContent | None:
@@ -158,6 +164,7 @@ def _may_belong_elsewhere(facts: LaunchFacts) -> str:
 RULES = (
     Rule(ObstacleCode.ENGINE_DOWN, Purpose.LAUNCH, _engine_down, is_failing=True),
     Rule(ObstacleCode.ON_HOLD, Purpose.ONE_OFF, lambda f: ON_HOLD if f.is_on_hold else "", is_failing=True),
+    Rule(ObstacleCode.NOT_ISOLATED, Purpose.LAUNCH, _not_isolated, is_failing=True),
     # Another node may do better, so these come before every wait.
     Rule(ObstacleCode.DECLINED, Purpose.LAUNCH | Purpose.UPDATE | Purpose.KEEP, lambda f: f.objection, may_move=True),
     Rule(ObstacleCode.DECLINED, Purpose.UPDATE, lambda f: f.missing_address, may_move=True),

@@ -114,7 +114,7 @@ def has_replaced_values(document: Document) -> bool:
 def _digests_of_values(spec: Spec) -> frozenset[str]:
     files = [
         *(file for service in spec.services for file in service.files),
-        *([spec.backup.secret] if spec.backup else ()),
+        *(backup.secret for backup in (spec.backup, spec.restore and spec.restore.source) if backup),
     ]
     return frozenset(payload.digest for payload in (spec.value, *(file.payload for file in files)) if payload)
 

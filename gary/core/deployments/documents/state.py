@@ -50,10 +50,10 @@ from gary.core.replication.failover.records import GroupEntry
 from gary.model import formats
 from gary.model.identity import Claim, Generation, NodeId, Slot, index_of, service_of, slot_order
 from gary.spec import FailureAction, Mode, Payload, Service, Spec
-from gary.spec.drills import Drill, drill_of
+from gary.spec.drills import Drill
 from gary.spec.floating_addresses import users_by_address
 from gary.spec.host_needs import address_needs, host_needs, loopback_ports, reaches_loopback, uses_its_host
-from gary.spec.repositories import lender_of
+from gary.spec.isolation import is_isolated
 from gary.spec.stops import is_stopped
 
 UNASSIGNED_MAX = 128
@@ -193,12 +193,14 @@ class State:
     @cached_property
     def drill(self) -> Drill | None:
         """The drill whose instance this is, also after its removal."""
-        return drill_of(self.before_removal.spec)
+        return None if (spec := self.before_removal.spec) is None else spec.drill
 
     @cached_property
     def original(self) -> str:
         """The application of which this is an isolated drill or duplicate, or an empty string."""
-        return self.drill.original if self.drill else lender_of(self.spec.backup if self.spec else None)
+        if self.drill:
+            return self.drill.original
+        return self.spec.copy_of if self.spec and is_isolated(self.spec) else ""
 
     @cached_property
     def operators(self) -> Mapping[bytes, Grant]:

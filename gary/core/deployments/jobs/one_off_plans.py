@@ -14,7 +14,7 @@ from gary.core.deployments.volumes.home_nodes import slots_on_same_host
 from gary.core.deployments.volumes.run_volumes import node_with
 from gary.core.deployments.volumes.volume_locations import overlaps
 from gary.model.identity import NodeId, Slot, index_of, service_of, slot_order
-from gary.spec import EndpointMode, Healthcheck, Mode, Partition, Service, Spec, Update, drills, has_home, sources
+from gary.spec import EndpointMode, Healthcheck, Mode, Partition, Service, Spec, Update, has_home, sources
 from gary.spec.schedules import UTC_ZONE
 from gary.spec.stops import as_started
 from gary.spec.ties import optional_ties
@@ -162,7 +162,7 @@ def as_one_off(service: Service) -> Service:
         domainname="",
         mac_address="",
         labels=(),
-        service_labels=tuple(label for label in service.service_labels if label[0] == drills.LABEL),
+        service_labels=(),
         docker_socket="",
         healthcheck=Healthcheck(("NONE",)),
         healthcheck_defaults=(),

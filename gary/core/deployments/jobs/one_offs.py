@@ -220,6 +220,8 @@ class OneOffs:
         here, slots = self._node, run.plan.data_slots
         if state.is_removed:
             return "the application was removed"
+        if run.plan.service.is_isolated and not state.original:
+            return "a deploy has ended the isolation of the duplicate"
         if here.is_expelled or state.is_gone(here.node):
             return "its node is no longer a member of the application"
         stopped = here.replicator.reasons_to_stop(self._id)

@@ -159,8 +159,7 @@ def _is_in(state: State, slot: Slot, network: str) -> bool:
 
 
 def is_internal(state: State, network: str) -> bool:
-    networks = () if state.spec is None else state.spec.networks
-    return any(candidate.name == network and candidate.internal for candidate in networks)
+    return network in state.network.internal
 
 
 def forwarding_network(state: State, service: Service) -> str:

@@ -27,6 +27,7 @@ from gary.model.identity import DeploymentId, Slot
 from gary.model.reasons import NO_SUBNET, waiting_for
 from gary.runtime.base import NO_FILES, Attachment, Container, ContainerState, StartRequest
 from gary.spec import DEFAULT_NETWORK, Mode, RestartCondition, RuntimeName, Service, needs_network
+from gary.spec.isolation import is_isolated
 
 UNATTACHED: Final = "none"
 """The label of a container that was created on a host without private networks. Gary 0.17 left it empty."""
@@ -85,10 +86,11 @@ def network_attachments(
     """Return the network attachments for this node's container on ``slot``, or the reason why they are not ready."""
     if objection := _objection(here, service):
         return NetworkAttachments(missing=objection)
-    if state.original and ((engine := here.engines.main_engine()) is None or engine.ignores_networks):
+    if service.is_isolated and ((engine := here.engines.main_engine()) is None or engine.ignores_networks):
         return NetworkAttachments(missing=waiting_for("a container engine with private networks"))
     if owner := network_owner(state, slot, service):
         found = [c for c in here.engines.containers(id) if c.labels.slot == owner and c.state is ContainerState.RUNNING]
+        found = [each for each in found if not service.is_isolated or _is_isolated(state, each)]
         if (owners := state.promise(here.node, owner)) and owners.old_run:  # That run is about to end.
             found = [each for each in found if NetworkAttachments(owner=each).label != owners.old_run]
         promise = state.promise(here.node, slot)
@@ -117,6 +119,12 @@ def network_attachments(
         places = tuple(replace(item, reserved_names=own) if item.network in ids else item for item in places)
     runs_once = service.is_job or bool(service.schedule) or service.restart.condition is RestartCondition.NONE
     return NetworkAttachments(places, socket=socket, runs_once=runs_once)
+
+
+def _is_isolated(state: State, container: Container) -> bool:
+    slot = container.labels.slot
+    generation = state.versions.generation_of(slot, {container.labels.fingerprint})
+    return generation is not None and is_isolated(state.specs[generation])
 
 
 def is_attached(container: Container) -> bool:

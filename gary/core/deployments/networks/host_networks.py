@@ -104,7 +104,7 @@ def private_networks(
     here = [network for network in state.network.own if view.node in state.network.allocation.subnets(network)]
     services = {network: services_in(state, view, network) for network in here}
     zones = {network: zone(state, view, network, services[network]) for network in here}
-    ids = {network: network_id(id, network) for network in here}
+    ids, isolated = {network: network_id(id, network) for network in here}, _isolated_networks(state, view.node)
     return tuple(
         PrivateNetwork(
             id=ids[network],
@@ -116,15 +116,26 @@ def private_networks(
                 for connected in services[network].values()
                 if connected.virtual
             ),
-            is_internal=is_internal(state, network),
+            is_internal=network in isolated or is_internal(state, network),
             clients=tuple(client for client_network, client in clients if client_network == ids[network]),
             ingress=tuple(_ingress(state, view, network, services[network])),
             hosts=zones[network].hosts,
-            is_isolated=bool(state.original) and is_internal(state, network),
+            is_isolated=network in isolated,
             containers=tuple(sorted(standings(state, view, network, services[network].values()))),
         )
         for network in here
     )
+
+
+def _isolated_networks(state: State, node: NodeId) -> set[str]:
+    """After a deploy to a duplicate, a host opens a network only when its last isolated container there has exited."""
+    if state.spec is None or not (state.spec.drill or state.spec.copy_of):
+        return set()
+    services = [
+        *map(state.versions.promised, state.promises_of(node)),
+        *(state.services.values() if state.original else ()),
+    ]
+    return {network for service in services if service and service.is_isolated for network in service.networks}
 
 
 def clients(id: DeploymentId, state: State, view: ClusterView, shares: Shares) -> Iterator[tuple[str, Client]]:

@@ -42,6 +42,14 @@ class NetworkUse:
         return tuple(sorted(self.allocation.layouts))
 
     @cached_property
+    def internal(self) -> frozenset[str]:
+        """The networks without a way out, each as defined in the latest spec that still uses it."""
+        found: dict[str, bool] = {}
+        for spec in self.specs:
+            found |= dict.fromkeys(_own_networks(spec), False) | {each.name: each.internal for each in spec.networks}
+        return frozenset(name for name, is_internal in found.items() if is_internal)
+
+    @cached_property
     def shared(self) -> tuple[Network, ...]:
         """The networks that this application shares with others, each as defined in the latest spec that is in use."""
         found = {network.name: network for spec in self.specs for network in spec.networks if network.external_name}

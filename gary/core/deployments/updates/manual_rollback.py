@@ -23,6 +23,7 @@ from gary.model.identity import Generation
 from gary.spec import File, Spec, fingerprint
 from gary.spec.external import external_files, with_external_files
 from gary.spec.files import FileKind
+from gary.spec.isolation import is_isolated
 from gary.spec.stops import as_started, is_stopped, stopped
 
 
@@ -83,7 +84,7 @@ def rolled_back(state: State, generation: Generation) -> Spec:
         )
         for service in old.services
     )
-    backup = old.backup if state.original else current.backup or old.backup
+    backup = None if is_isolated(old) else current.backup or old.backup
     spec = replace(old, services=services, backup=backup, restore=None, new_directories=())
     return stopped(specs.with_restarts_of(current, spec), [each.name for each in current.services if is_stopped(each)])
 

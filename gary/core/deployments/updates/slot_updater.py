@@ -154,6 +154,9 @@ class SlotUpdater:
         rivals = live_promises(state, view, promise.slot) if len(state.active_promises[promise.slot]) > 1 else ()
         if state.effective and any(is_original(state, view, promise, rival) for rival in rivals):
             return replace(promise, generation=state.effective)
+        if not state.original and (before := state.versions.promised(promise)) and before.is_isolated:
+            # A deploy has ended a duplicate's isolation, so nothing with the original's settings may wait for its turn.
+            return self._updated(state, promise, None, now)
         if not self._may_update(state, view, promise, engine_down_since(self._node, state, promise), now):
             return None
         waiting = "" if promise.slot in self._start_first else awaited_before_update(state, view, promise.slot)

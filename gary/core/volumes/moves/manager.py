@@ -14,6 +14,7 @@ from gary.core.io.data_requests import ALL_SLOTS, KeepCopies
 from gary.core.volumes.moves.node_interface import MovingNode
 from gary.model.identity import DeploymentId, Slot
 from gary.runtime.base import ContainerState
+from gary.spec.repositories import restore_source
 
 if TYPE_CHECKING:
     from gary.core.volumes.moves.planning import Planner
@@ -70,8 +71,7 @@ class MoveManager:
             self._held = frozenset(
                 (id, promise.slot)
                 for id, deployment in self._node.deployments.items()
-                if deployment.state.sends
-                or (deployment.state.spec is not None and deployment.state.spec.backup is not None)
+                if deployment.state.sends or restore_source(deployment.state.spec)
                 for promise in deployment.state.promises_of(self._node.node)
             )
             self._held |= {

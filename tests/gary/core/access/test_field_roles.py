@@ -19,7 +19,7 @@ def test_each_field_that_a_deployer_can_reach_declares_a_role():
     for kind in reached:
         assert set(FIELD_ROLES.get(kind, ())) == {field.name for field in fields(kind)}, kind
         types = typing.get_type_hints(kind, localns={"Drill": Drill})
-        hints = (hint for name, hint in types.items() if FIELD_ROLES[kind][name] is Role.DEPLOY)
+        hints = (types[name] for name, role in FIELD_ROLES[kind].items() if role is Role.DEPLOY)
         reached += {found for hint in hints for found in classes_in(hint)} - set(reached)
     assert (set(reached), set(SETTING_ROLES)) == (set(FIELD_ROLES), set(SETTINGS))
 

@@ -11,6 +11,7 @@ from gary.core.host.host_policy import host_use
 from gary.model.errors import CommandError
 from gary.spec import Backup, BackupPart, MountType, Network, PartKind, Restore, Retention, Service, Spec
 from gary.spec.host_data import written_data
+from gary.spec.isolation import is_isolated
 from gary.spec.repositories import secret_file
 from tests.gary.core.drills.test_drill_isolation import RESET, bind, service, services, volume
 
@@ -30,7 +31,8 @@ def part(kind, name, *slots):
 @given(services("db"), services("vpn"))
 def test_a_duplicate_has_nothing_that_leads_to_its_original(first, second):
     spec, _ = duplicate(restoring(first, second, service("web")), "test")
-    assert (spec.backup.schedule, spec.backup.keep, spec.backup.secret.external) == ("", Retention(), "")
+    assert (is_isolated(spec), spec.copy_of, spec.backup) == (True, "shop", None)
+    assert spec.restore.source == Backup("/backups", secret_file("backup", value=b"x"))
     for each in spec.services:
         assert [name for name in RESET - PLACEMENT if getattr(each, name) != getattr(Service(""), name)] == []
         assert (each.labels, [file for file in each.files if file.external]) == ((), [])

@@ -90,10 +90,15 @@ AWAITS_CERTIFICATE = Obstacle(
     Code.ON_HOLD, waiting_for("other nodes to accept this node's certificate; see 'gary doctor'")
 )
 REFUSED_ON_HOLD = Obstacle(Code.ON_HOLD, ON_HOLD, is_failing=True)
+NOT_ISOLATED = "it has the settings of the original, and the duplicate is no longer isolated"
 CONDITIONS = {
     "the engine is down": (
         given(is_engine_down=True),
         {LAUNCH: Obstacle(Code.ENGINE_DOWN, "the container engine is down", is_failing=True)},
+    ),
+    "the isolation has ended": (
+        lambda facts: vars(facts).update(service=replace(facts.service, is_isolated=True)),
+        {LAUNCH: Obstacle(Code.NOT_ISOLATED, NOT_ISOLATED, is_failing=True)},
     ),
     "the host declines": (
         given(objection="no"),

@@ -10,8 +10,9 @@ from gary.core.deployments.volumes.mount_places import place_of
 from gary.core.drills.isolation import KEPT, LeftOut, isolate
 from gary.core.host.host_policy import host_use
 from gary.spec import Constraint, Mount, MountType, Network, Partition, Payload, Service, Spec, decode, encode
-from gary.spec.drills import Drill, drill_name, drill_of
+from gary.spec.drills import Drill, drill_name
 from gary.spec.host_data import written_data
+from gary.spec.isolation import is_isolated, owns, path_prefix
 from gary.spec.limits import NAME
 from tests.gary.spec.test_codec import EVERY_FIELD
 
@@ -19,14 +20,14 @@ DRILL = Drill("shop", "ab" * 16, "0123abcd", "ff")
 REWRITTEN = {
     *("constraints", "replicas", "is_job", "partition", "mounts", "include_data", "files", "networks", "links"),
     *("depends_on", "labels", "service_labels", "log_driver", "log_options", "security_opt", "sysctls", "settings"),
-    "resources",
+    *("resources", "is_isolated"),
 }
 RESET = {
     *("is_at_most_once", "data_defaults"),
     *("ports", "expose", "ingress", "entries", "addresses", "dns", "routing_labels", "floating_addresses"),
     *("address_claim", "schedule", "timezone", "replicate", "group", "same_everywhere", "exclude_data", "mode"),
     *("spread", "replicas_per_node_max", "runtime", "privileged", "devices", "device_requests", "device_cgroup_rules"),
-    *("code", "unread", "is_confined", "approved_volumes", "is_isolated"),
+    *("code", "unread", "is_confined", "approved_volumes"),
 }
 
 
@@ -48,7 +49,7 @@ def isolated(*services):
 
 MOUNTS = [
     *map(bind, ("/srv", "/srv/db", "/srv/db/wal", "/etc/ssl", "/tmp", "/dev/null", "/srv/../run/docker.sock")),
-    bind(f"{DRILL.path_prefix}x/../../shop/data"),
+    bind(f"{path_prefix(DRILL)}x/../../shop/data"),
     bind("/projects/shop/conf", beside="conf", payload=Payload.of(b"tar"), flags=("rshared",)),
     *(volume(""), volume("data"), volume("", external_name="blog_data"), volume("old", external_name="shop_old")),
     volume(f"{DRILL.token}-data", external_name="shop_data"),
@@ -83,9 +84,9 @@ def test_an_isolated_spec_reaches_nothing_of_others_and_stays_as_it_is(original)
     spec = isolate(Spec("shop", original, networks=networks), DRILL).spec
     stored = decode(encode(spec))
     assert isolate(stored, DRILL).spec == stored
-    assert len(stored.services) == len(spec.services)
+    assert (len(stored.services), stored.drill) == (len(spec.services), DRILL)
+    assert is_isolated(stored) or not stored.services
     for each in spec.services:
-        assert drill_of(replace(spec, services=(each,))) == DRILL
         assert [name for name in RESET if getattr(each, name) != getattr(Service(""), name)] == []
         assert (each.constraints, each.labels) == ((Constraint("node.id", True, DRILL.node),), ())
         assert each.networks
@@ -95,7 +96,7 @@ def test_an_isolated_spec_reaches_nothing_of_others_and_stays_as_it_is(original)
         for mount in each.mounts:
             name = place_of(spec.name, mount)[1]
             is_read = mount.type is MountType.BIND and mount.read_only and mount not in written_data(each)
-            assert not name or DRILL.owns(name) or (is_read and not name.endswith(".sock"))
+            assert not name or owns(DRILL, name) or (is_read and not name.endswith(".sock"))
             assert "rshared" not in mount.flags
 
 

@@ -10,6 +10,7 @@ from gary.core.commands.drills.data.renaming import RenamedParts, renamed_parts
 from gary.core.drills.isolation import isolate
 from gary.spec import BackupPart, Mount, MountType, Partition, PartKind, Service, Spec
 from gary.spec.drills import Drill
+from gary.spec.isolation import owns
 
 DRILL = Drill("shop", "a" * 32, "0123abcd", "b" * 32)
 VOLUME = Mount(MountType.VOLUME, "data", "/data")
@@ -36,7 +37,7 @@ def renamed(services: tuple[Service, ...], *parts: BackupPart) -> RenamedParts:
 )
 def test_a_part_is_restored_only_to_a_place_of_the_drill(mount: Mount, part: BackupPart) -> None:
     (own,) = renamed((replace(DB, mounts=(mount,)),), part).origins
-    assert DRILL.owns(own.name)
+    assert owns(DRILL, own.name)
 
 
 def test_replicas_keep_their_data_and_dumps_apart() -> None:

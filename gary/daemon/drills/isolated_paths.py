@@ -1,4 +1,4 @@
-"""Checks what only the host knows about the bind mounts of a drill: symbolic links, sockets, pipes and devices."""
+"""Checks what only the host knows about the bind mounts of an isolated service: links, sockets, pipes and devices."""
 
 from __future__ import annotations
 
@@ -8,26 +8,28 @@ from pathlib import Path
 from gary.core.host.host_policy import host_paths
 from gary.runtime.errors import StartRefused
 from gary.spec import Service
-from gary.spec.drills import Drill
+from gary.spec.host_data import application_directory, is_within
 from gary.uploads.directories import MountDirs
 
 
-def check_drill_paths(drill: Drill, service: Service, own: MountDirs | None) -> None:
-    """Raise ``StartRefused`` if a container could act outside ``drill`` through a bind mount. Blocks.
+def check_isolated_paths(application: str, service: Service, own: MountDirs | None) -> None:
+    """Raise ``StartRefused`` if a container could act outside its drill or duplicate through a bind mount. Blocks.
 
     Copied data may have a link to the original's. A socket or a pipe accepts writes in a read-only mount too.
     """
+    directory = Path(application_directory(application))
     for path in host_paths(service):
-        if drill.owns(path):
-            if not (target := os.path.realpath(path)).startswith(os.path.realpath(drill.path_prefix)):
-                raise StartRefused(f"a drill cannot mount {path}: it is a link to {target}, outside the drill's data")
+        if directory in Path(path).parents:
+            entry = directory.resolve() / Path(path).relative_to(directory).parts[0]
+            if not is_within(target := os.path.realpath(path), str(entry)):
+                raise StartRefused(f"an isolated copy cannot mount {path}: it is a link to {target}, outside its data")
         elif own is None or not own.holds(path):
             try:
                 found = _special_file(Path(path))
             except OSError as error:
                 raise StartRefused(f"cannot search {path} for sockets: {error.strerror}") from error
             if found:
-                raise StartRefused(f"a drill cannot mount {path}: {found} is a socket, pipe or device of the host")
+                raise StartRefused(f"an isolated copy cannot mount {path}: {found} is a socket, pipe or device")
 
 
 def _special_file(root: Path) -> str:
