@@ -23,13 +23,24 @@ _EXIT_TIMEOUT_S: Final = 30.0
 
 
 class ContainerCommand:
-    """A command in a running container of the engine at ``url``. Methods raise ``DataError`` unless it succeeds."""
+    """A command in a running container of the engine at ``url``. Methods raise ``DataError`` unless it succeeds.
 
-    def __init__(self, url: str, container: str, command: Sequence[str], confidential: Sequence[str] = ()) -> None:
+    Errors show neither the ``confidential`` values, nor the arguments unless the command ``is_public``.
+    """
+
+    def __init__(
+        self,
+        url: str,
+        container: str,
+        command: Sequence[str],
+        confidential: Sequence[str] = (),
+        *,
+        is_public: bool = False,
+    ) -> None:
         self._url = url
         self._container = container
         self._command = command
-        self._confidential = Confidential.of([command], confidential)
+        self._confidential = Confidential.of([] if is_public else [command], confidential)
         self._errors = b""
         self._first_output = b""
         self._output_bytes = 0
@@ -49,6 +60,13 @@ class ContainerCommand:
     async def check(self) -> str:
         """Return the start of the command's standard output."""
         await self._run(None, None)
+        return self._first_output[:_CHECK_BYTES_MAX].decode(errors="replace")
+
+    async def output(self) -> str:
+        """Return all of the command's standard output, which must be short."""
+        await self._run(None, None)
+        if self._output_bytes > len(self._first_output):
+            raise DataError("the command printed too much")
         return self._first_output.decode(errors="replace")
 
     async def _run(self, source: asyncio.StreamReader | None, sink: asyncio.StreamWriter | None) -> Attachment:
@@ -67,7 +85,7 @@ class ContainerCommand:
                 try:
                     output = attachment.output()
                     while data := await threads.run(self._read, output):
-                        self._first_output = self._first_output or bytes(data[:_CHECK_BYTES_MAX])
+                        self._first_output = self._first_output or bytes(data)
                         self._output_bytes += len(data)
                         if sink is not None:
                             sink.write(data)

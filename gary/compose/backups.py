@@ -12,8 +12,8 @@ from gary.compose.readers import arguments, parsed, table, text
 from gary.compose.schedules import schedule_fields
 from gary.compose.secrets_and_configs import Declarations
 from gary.compose.tree import Entry, Node
-from gary.spec import Backup, BackupMethod, FileKind, Retention, RuntimeName, Service
-from gary.spec.dump_recipes import RECIPES
+from gary.spec import Backup, BackupMethod, DumpRecipe, FileKind, Retention, RuntimeName, Service
+from gary.spec.dump_recipes import recipe_obstacles
 from gary.spec.limits import BACKUPS_KEPT_MAX
 from gary.spec.repositories import checked_address, secret_file
 
@@ -67,18 +67,20 @@ def _method(node: Node, service: Service, problems: Problems) -> BackupMethod:
     dump, load = ((arguments(entries[key].value) or ()) if key in entries else () for key in ("dump", "load"))
     if not entries.keys() & {"dump", "load"}:
         return BackupMethod(live)
-    recipe = RECIPES.get(dump[0]) if len(dump) == 1 else None
+    recipe = next((each for each in DumpRecipe if dump == (each,)), None)
     if recipe and "load" in entries:
         raise InvalidValue(entries["load"].place, f"dump: {dump[0]} has its own load command", "Remove load")
     if not recipe and not (dump and load):
-        hint = f"Add the missing command, or set only dump, to one of {', '.join(RECIPES)}"
+        hint = f"Add the missing command, or set only dump, to one of {', '.join(DumpRecipe)}"
         raise InvalidValue(node.place, "dump and load must both name a command", hint)
     if live:
         raise InvalidValue(entries["live"].place, "cannot be combined with dump and load", "Remove live")
     if service.runtime is not RuntimeName.DOCKER or service.is_job:
         raise InvalidValue(node.place, "dump and load need a container that keeps running", "Remove them")
     if recipe:
-        return recipe
+        for reason, hint in recipe_obstacles(recipe, service):
+            raise InvalidValue(entries["dump"].place, f"cannot use dump: {recipe}, because {reason}", hint)
+        return BackupMethod(recipe=recipe)
     if service.healthcheck is None or service.healthcheck.test[:1] == ("NONE",):
         hint = "Add a healthcheck that passes once the service accepts connections"
         raise InvalidValue(node.place, "load needs a health check, because it runs when the service is ready", hint)

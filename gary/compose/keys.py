@@ -640,8 +640,9 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
     SERVICE_BACKUP: {
         "live": Supported("`true`: its files may be read while it runs. This corrupts the backup of a database."),
         "dump": Supported(
-            "`postgres`, `mariadb` or `mysql`; or a command in the container that writes the data to standard output, "
-            "which needs `load` and a `healthcheck`. The service's volumes and directories are then not copied."
+            "`postgres`, `mariadb` or `mysql`, whose dump replaces the database's files. Or a command in the container "
+            "that writes the data to standard output, which needs `load` and a `healthcheck`. None of the service's "
+            "volumes and directories is then copied."
         ),
         "load": Supported("The command that reads a dump from standard input, in a container with empty volumes."),
     },

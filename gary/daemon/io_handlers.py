@@ -145,6 +145,7 @@ HANDLERS: Final[Mapping[str, str]] = {
     "RestoreContent": "data.backups.restore_content",
     "RestoreData": "data.backups.restore_data",
     "LoadDump": "data.backups.load_dump",
+    "LocateDatabase": "data.backups.locate_database",
     "RunCheck": "data.backups.run_check",
     "MeasureJob": "data.backups.measure_job",
     "EndJob": "data.backups.end_job",

@@ -13,7 +13,7 @@ read (``unread``).
 from typing import TYPE_CHECKING
 
 from gary.model.image_pins import Origin, Pin, Variant
-from gary.spec.backups import Backup, BackupMethod, BackupPart, PartKind, Restore, Retention
+from gary.spec.backups import Backup, BackupMethod, BackupPart, DumpRecipe, PartKind, Restore, Retention
 from gary.spec.files import File, FileKind, Payload
 from gary.spec.host_data import has_home, is_choosy, sources
 from gary.spec.limits import DEFAULT_NETWORK, REPLICAS_MAX, RESILIENCE_MAX, SERVICES_MAX, SIZE_BYTES_MAX
@@ -68,6 +68,7 @@ __all__ = [
     "Dependency",
     "Device",
     "DeviceRequest",
+    "DumpRecipe",
     "EndpointMode",
     "FailureAction",
     "File",

@@ -8,9 +8,6 @@ from enum import StrEnum
 from gary.spec.files import File
 from gary.spec.schedules import UTC_ZONE, TimeZone
 
-RECIPE_MARK = "gary-dump-"
-"""Begins the last word of the commands in ``gary.spec.dump_recipes``."""
-
 
 @dataclass(frozen=True, slots=True)
 class Retention:
@@ -47,22 +44,35 @@ class Backup:
     timezone: TimeZone = UTC_ZONE
 
 
+class DumpRecipe(StrEnum):
+    """A database for which Gary has the dump and load commands, in ``gary.backups.recipes``."""
+
+    POSTGRES = "postgres"
+    MARIADB = "mariadb"
+    MYSQL = "mysql"
+
+
 @dataclass(frozen=True, slots=True)
 class BackupMethod:
     """How a service's data is backed up. By default, the service is stopped while its files are read.
 
     ``live``: its files may be read while it runs. ``dump``: a command that writes its data to standard output, which
     replaces the contents of its volumes and directories. ``load``: the command that reads that from standard input.
+    ``recipe``: its dump replaces only the database's files, and all others are read while the service runs.
     """
 
     live: bool = False
     dump: tuple[str, ...] = ()
     load: tuple[str, ...] = ()
+    recipe: DumpRecipe | None = None
 
     @property
-    def recipe(self) -> str:
-        """The name of the recipe that the commands stand for, or an empty string."""
-        return self.dump[-1].removeprefix(RECIPE_MARK) if self.dump and self.dump[-1].startswith(RECIPE_MARK) else ""
+    def has_dump(self) -> bool:
+        return bool(self.dump or self.recipe)
+
+    @property
+    def allows_live_reading(self) -> bool:
+        return self.live or self.recipe is not None
 
 
 class PartKind(StrEnum):
@@ -78,7 +88,7 @@ class BackupPart:
 
     - ``name``: as in ``gary.volumes.base.DataMount``; the slot, for a dump.
     - ``slots``: the slots that used it, beginning with one that wrote it.
-    - ``snapshot``: the ID of its restic snapshot. Of a directory that a dump replaces, it has only the empty root.
+    - ``snapshot``: the ID of its restic snapshot. It lacks the files that a dump replaces.
     - ``owner_offset``: the host's user ID for a container's root.
     """
 

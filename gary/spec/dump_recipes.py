@@ -1,56 +1,54 @@
-"""The commands that ``dump: postgres``, ``mariadb`` and ``mysql`` stand for. They are written for the official images.
+"""The settings of a service with which a ``DumpRecipe`` cannot make a dump, or cannot load it into a new database."""
 
-A spec has the whole commands, so Gary 0.17 runs them too. Their last word names the recipe, and whoever reads a spec
-puts in its own version. So a fix reaches old backups too, and a load must read what every earlier dump has written.
+from __future__ import annotations
 
-On empty volumes, the images run their init scripts with a temporary server that has no TCP port. So each load waits for
-the final server, and drops what those scripts have created. It waits ten minutes for a server that never uses TCP.
-"""
+import re
+from collections.abc import Iterator
+from posixpath import normpath
 
-from gary.spec.backups import RECIPE_MARK, BackupMethod
+from gary.spec.backups import DumpRecipe
+from gary.spec.model import Service
 
-_SETTING = r"""setting() {
-  for name; do
-    eval "value=\${$name:-} file=\${${name}_FILE:-}"
-    [ -z "$file" ] || value=$(cat "$file")
-    [ -z "$value" ] || { printf %s "$value"; break; }
-  done
+_OFFICIAL_IMAGE = re.compile(rf"(?:docker\.io/)?(?:library/)?({'|'.join(DumpRecipe)})(?:[:@].*)?")
+_UNKNOWN_PASSWORDS = (
+    *("MARIADB_RANDOM_ROOT_PASSWORD", "MYSQL_RANDOM_ROOT_PASSWORD"),
+    *("MARIADB_ROOT_PASSWORD_HASH", "MARIADB_ROOT_PASSWORD_HASH_FILE"),
+)
+_NO_SOCKET = re.compile(r"""unix[_-]socket[_-]directories=(?:''|""|@[^,]*)?$""")
+_DEFAULT_DIRECTORIES = {
+    DumpRecipe.POSTGRES: r"/var/lib/postgresql/(?:data|[0-9]+/docker)",
+    DumpRecipe.MARIADB: "/var/lib/mysql",
+    DumpRecipe.MYSQL: "/var/lib/mysql",
 }
-"""
-_POSTGRES_LOGIN = """PGUSER=$(setting POSTGRES_USER) PGPASSWORD=$(setting PGPASSWORD POSTGRES_PASSWORD)
-export PGUSER="${PGUSER:-postgres}" PGPASSWORD
-"""
-_POSTGRES_LOAD = r"""for _ in $(seq 600); do
-  [ -n "$(psql -XwAtc 'SHOW listen_addresses' postgres 2> /dev/null)" ] && break || sleep 1
-done
-psql -Xwq -v ON_ERROR_STOP=1 postgres <<'SQL'
-SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE client_port IS NOT NULL AND pid <> pg_backend_pid();
-UPDATE pg_database SET datistemplate = false WHERE oid >= 16384;
-SELECT format('DROP DATABASE %I (FORCE)', datname) FROM pg_database WHERE oid >= 16384 \gexec
-SELECT format('DROP OWNED BY %s CASCADE; DROP ROLE %1$s', string_agg(quote_ident(rolname), ','))
-  FROM pg_roles WHERE oid >= 16384 HAVING count(*) > 0 \gexec
-SQL
-sed -E "1,/^.connect /{/^(CREATE ROLE|DROP ROLE IF EXISTS) \"?$PGUSER\"?;/d}" | psql -Xwq -v ON_ERROR_STOP=1 postgres"""
-_MYSQL_LOGIN = "MYSQL_PWD=$(setting MARIADB_ROOT_PASSWORD MYSQL_ROOT_PASSWORD); export MYSQL_PWD\n"
-_ALL = "-u root --all-databases --single-transaction --routines --events --max-allowed-packet=1G --flush-privileges"
-_SHARED_LOAD = r"""for _ in $(seq 600); do
-  [ "$($client -u root -Ne 'SELECT @@skip_networking' 2> /dev/null)" = 0 ] && break || sleep 1
-done
-drops=$($client -u root -Nre "SELECT CONCAT('DROP DATABASE ', sys.quote_identifier(schema_name), ';') FROM
-  information_schema.schemata WHERE schema_name NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')")
-{ printf '%s\n' "SET foreign_key_checks = 0; $drops"; copy; } | $client -u root --comments --max-allowed-packet=1G"""
-# The password of MariaDB's user healthcheck is new in each volume, so the load keeps it.
-_MARIADB_LOAD = f"""client=mariadb; copy() {{
-  echo "CREATE TEMPORARY TABLE mysql.kept SELECT * FROM mysql.global_priv WHERE user = 'healthcheck';"
-  sed 's|^/[*]! FLUSH PRIVILEGES|REPLACE INTO mysql.global_priv SELECT * FROM mysql.kept; &|'
-}}\n{_SHARED_LOAD}"""
-_MYSQL_LOAD = "client=mysql; copy() { cat; }\n" + _SHARED_LOAD
 
-RECIPES = {
-    name: BackupMethod(False, *(("sh", "-ec", _SETTING + login + each, RECIPE_MARK + name) for each in scripts))
-    for name, login, *scripts in (
-        ("postgres", _POSTGRES_LOGIN, "pg_dumpall -w --clean --if-exists", _POSTGRES_LOAD),
-        ("mariadb", _MYSQL_LOGIN, f"mariadb-dump {_ALL}", _MARIADB_LOAD),
-        ("mysql", _MYSQL_LOGIN, f"mysqldump {_ALL} --set-gtid-purged=OFF", _MYSQL_LOAD),
-    )
-}
+
+def recipe_obstacles(recipe: DumpRecipe, service: Service) -> Iterator[tuple[str, str]]:
+    """Yield each reason why the recipe cannot work for ``service``, with a fix."""
+    variables, words = dict(service.environment), service.command or ()
+    if (image := _OFFICIAL_IMAGE.fullmatch(service.image)) and image[1] != recipe:
+        yield f"the image {service.image} is another kind of database", f"Set dump: {image[1]}"
+    if recipe is DumpRecipe.POSTGRES:
+        if any(map(_NO_SOCKET.search, words)):
+            yield (
+                "it logs in through a Unix socket, and the server has no socket file",
+                "Remove unix_socket_directories",
+            )
+    else:
+        for name in filter(variables.get, _UNKNOWN_PASSWORDS):
+            password = f"{recipe.upper()}_ROOT_PASSWORD"
+            hint = f"Replace it with {password} or {password}_FILE; an existing database needs root's present password"
+            yield f"it logs in as root, and {name} hides that password", hint
+    inside = re.compile(rf"({data_directory(recipe, service)})/[^.]")
+    for target in (*(mount.target for mount in service.mounts), *(file.target for file in service.files)):
+        if found := inside.match(normpath(target)):
+            hint = f"Mount it outside {found[1]}, or remove dump to back up the files"
+            yield f"a restore needs an empty {found[1]}, but {target} is mounted in it", hint
+
+
+def data_directory(recipe: DumpRecipe, service: Service) -> str:
+    """Return a pattern for the data directory, unless an option file or the image has chosen another one."""
+    is_postgres = recipe is DumpRecipe.POSTGRES
+    option = r"(?:^| )(?:-D ?|(?:--)?data[_-]directory=)(/\S+)" if is_postgres else r"(?:^| )--datadir[= ](/\S+)"
+    given = re.findall(option, " ".join(service.command or ()))
+    path = given[-1] if given else dict(service.environment).get("PGDATA") if is_postgres else None
+    return re.escape(normpath(path)) if path else _DEFAULT_DIRECTORIES[recipe]

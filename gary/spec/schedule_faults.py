@@ -29,7 +29,7 @@ def schedule_faults(spec: Spec) -> Iterator[Fault]:
         if service.ingress:
             reason = "a scheduled job gets no traffic through ingress ports"
             yield Fault((*keys, "ports"), reason, "Remove the ports, or publish them with mode: host")
-        if service.backup.dump:
+        if service.backup.has_dump:
             yield Fault((*keys, "x-gary", "backup"), "dump and load need a container that keeps running", "Remove them")
         if service.restart.condition is RestartCondition.ANY:
             reason = "a scheduled job cannot be restarted after every exit"

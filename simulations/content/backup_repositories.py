@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -11,14 +11,15 @@ from gary.core.io.backup_requests import (
     Access,
     CheckRepository,
     ClosedContainer,
+    DatabaseFiles,
     EndJob,
     ForgetSnapshots,
     HasRepository,
     KeepClientsOut,
     ListSnapshots,
     LoadDump,
+    LocateDatabase,
     MeasureJob,
-    Reading,
     ReadManifest,
     ResticSnapshot,
     RestoreContent,
@@ -46,6 +47,7 @@ OPEN_S: Final = 0.5
 CREATE_S: Final = 2.0
 """Two hosts that create a repository within this time corrupt it."""
 TRANSFER_S: Final = 2.0
+DATABASE_DIRECTORY: Final = "/data/"
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,6 +100,7 @@ class BackupRepositories:
             HasRepository: self._exists,
             CheckRepository: self._check,
             SaveData: self._save_data,
+            LocateDatabase: self._locate_database,
             SaveDump: self._save_dump,
             SaveContent: self._save_content,
             SaveManifest: self._save_manifest,
@@ -174,7 +177,14 @@ class BackupRepositories:
             raise ContentFailed(f"{key} is missing on this host")
         after = host.data.contents_in(request.snapshot).get(key)
         contents = (*before, TORN) if was_in_use or after != before else before
-        return _add(found, StoredSnapshot(request.tags, () if request.reading is Reading.ROOT else contents))
+        if "" in request.excluded:
+            return Saved(_add(found, StoredSnapshot(request.tags)).snapshot)
+        return _add(found, StoredSnapshot(request.tags, contents))
+
+    def _locate_database(self, host: Host, request: LocateDatabase) -> Steps[DatabaseFiles]:
+        yield STEP_S
+        self._running(host, request.container, request.recipe)
+        return DatabaseFiles((DATABASE_DIRECTORY,), (), {target: target for target in request.targets})
 
     def _save_dump(self, host: Host, request: SaveDump) -> Steps[Saved]:
         found = yield from self._use(host, request.access, TRANSFER_S)
@@ -182,7 +192,7 @@ class BackupRepositories:
         saved = _add(found, StoredSnapshot(request.tags, (Run(host.name, container.labels.slot, self._clock.now),)))
         return Saved(saved.snapshot, 1024) if request.command == ("dump-nothing",) else saved
 
-    def _running(self, host: Host, id: str, command: tuple[str, ...]) -> Container:
+    def _running(self, host: Host, id: str, command: Sequence[str]) -> Container:
         """Return the container in which a command runs. The command ``false`` fails."""
         for container in host.engine.present(self._clock.now):
             if container.id == id and container.state is ContainerState.RUNNING and command != ("false",):

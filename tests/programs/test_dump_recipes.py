@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import sys
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
@@ -29,6 +29,17 @@ PASSWORD = "change me"
 ORDERS = "CREATE TABLE orders (id int PRIMARY KEY); INSERT INTO orders VALUES (1);"
 TIMEOUT_S = 400.0
 NAMED = {"POSTGRES_DB": "shop", "POSTGRES_USER": "Shop-admin", "POSTGRES_PASSWORD_FILE": "/run/secrets/password"}
+REDIRECTIONS = {
+    "PGHOST": "/other",
+    "PGHOSTADDR": "127.0.0.1",
+    "PGPORT": "5432",
+    "PGSERVICE": "other",
+    "PGOPTIONS": "-c default_transaction_read_only=on",
+    "PGPASSWORD": "of another server",
+    "MYSQL_HOST": "127.0.0.1",
+    "MYSQL_TCP_PORT": "3306",
+    "MYSQL_UNIX_PORT": "/other/mysql.sock",
+}
 
 
 def blocks(language: str, heading: str) -> list[str]:
@@ -42,8 +53,13 @@ class Shop:
     host: Host
     directory: Path
 
-    def deploy(self, image: Image, init: str, dump: str = "postgres", web: Any = None, **changes: Any) -> None:
-        """Deploy the guide's first file, with an init script and a secret that has the password."""
+    def deploy(
+        self, image: Image, init: str, dump: str = "postgres", web: Any = None, own: str = "", **changes: Any
+    ) -> None:
+        """Deploy the guide's first file, with an init script and a secret that has the password.
+
+        ``own``: the option with which a client finds the server. A ``password`` in the cluster is used as that secret.
+        """
         file = yaml.safe_load(blocks("yaml", "Back up with a dump")[0])
         db = file["services"]["db"]
         db["x-gary"]["backup"]["dump"] = dump
@@ -53,7 +69,9 @@ class Shop:
         file["services"] |= {"web": web} if web else {}
         file["name"] = "shop"
         file["secrets"] = {name: {"file": name} for name in ("backup", "password")}
+        file["secrets"] |= {"password": {"external": True}} if self.host.agent.gary("secret", "ls")["secrets"] else {}
         file["x-gary"] = {"backup": {"repository": f"{self.directory}/repository", "secret": "backup"}}
+        file["x-gary"]["same_everywhere"] = [str(each) for each in self.directory.glob("other")]
         files = {"compose.yaml": yaml.safe_dump(file), "init.sql": init, "backup": "RESTIC_PASSWORD=one"}
         for name, content in (files | {"password": PASSWORD}).items():
             (self.directory / name).write_text(f"{content}\n")
@@ -61,9 +79,36 @@ class Shop:
         done = self.host.agent.run("deploy", str(self.directory / "compose.yaml"), timeout_s=TIMEOUT_S)
         assert done.exit_code == 0, done.talk + self.host.agent.run("logs", "shop/db").output
         # Without a health check, the deploy does not wait for the init script.
-        has_port = f"{dump} -uroot '-p{PASSWORD}' -Ne 'SELECT @@skip_networking' | grep -x 0"
-        is_up = "pg_isready -h 127.0.0.1" if dump == "postgres" else has_port
+        has_port = f"{dump} --no-defaults {own} -uroot '-p{PASSWORD}' -Ne 'SELECT @@skip_networking' | grep -x 0"
+        is_up = f"pg_isready -h 127.0.0.1 {own}" if dump == "postgres" else has_port
         self.run("sh", "-c", f"until {is_up}; do sleep 0.2; done")
+
+    def beside_another_server(self, image: Image, command: str, environment: dict[str, str]) -> dict[str, Any]:
+        """Return arguments for ``deploy``: ``db`` shares the network and the socket of a server that is not saved."""
+        (shared := self.directory / "other").mkdir()
+        shared.chmod(0o777)
+        (self.directory / "empty.sql").touch()
+        web = {"image": f"{image.name}:test", "pull_policy": "never", "command": command, "environment": environment}
+        web |= {"tmpfs": list(image.volumes)}
+        web["volumes"] = [f"{shared}:/other", "./empty.sql:/docker-entrypoint-initdb.d/init.sql:ro"]
+        return {"web": web, "network_mode": "service:web", "environment": environment | REDIRECTIONS}
+
+    def writable(self, name: str) -> str:
+        """Return the mount of a new host directory at ``/NAME``."""
+        (self.directory / name).mkdir()
+        (self.directory / name).chmod(0o777)
+        return f"{self.directory / name}:/{name}"
+
+    def files_come_back(self, *paths: str, change: Callable[[], object]) -> None:
+        """Back up with a file at each path, change all data, and restore."""
+        self.run("sh", "-ec", 'for path; do echo saved > "$path"; done', "sh", *paths)
+        backup = self.gary("backup")
+        assert (backup["warnings"], backup["stopped"]) == ([], [])
+        assert sum(part["size_bytes"] for part in backup["parts"] if part["kind"] != "dump") == 6 * len(paths)
+        self.run("rm", *paths)
+        change()
+        assert self.restore() == 0
+        assert self.run("cat", *paths) == ["saved"] * len(paths)
 
     def gary(self, command: str) -> Any:
         return self.host.agent.gary(command, "shop", timeout_s=TIMEOUT_S)
@@ -74,7 +119,9 @@ class Shop:
 
     def run(self, *command: str) -> list[str]:
         (container,) = (each for each in self.host.running() if each.slot == "db/1")
-        return self.host.docker("exec", container.id, *command).splitlines()
+        return self.host.docker(
+            "exec", container.id, "env", *(f"-u{each}" for each in REDIRECTIONS), *command
+        ).splitlines()
 
     def runs(self, program: bytes) -> bool:
         processes = self.host.machine.outside(Path("/proc")).glob("[0-9]*/cmdline")
@@ -128,6 +175,80 @@ def test_postgresql_gets_back_exactly_its_databases_and_roles(
     assert shop.psql(admin, "SET ROLE reader", "TABLE orders") == ["2"]
     assert shop.psql(clerk, "TABLE notes") == [note] * 1000
     assert "former" not in shop.psql(admin, "SELECT datname FROM pg_database", "SELECT rolname FROM pg_roles")
+
+
+@pytest.mark.parametrize("image", [images.POSTGRES_WITH_INIT, images.POSTGRES_18], ids=("15", "18"))
+def test_postgresql_replaces_only_its_own_server_and_only_its_own_files(shop: Shop, image: Image) -> None:
+    settings = shop.beside_another_server(image, "postgres -k /other", {"POSTGRES_PASSWORD": PASSWORD})
+    root, own, other = image.volumes[0], "user=postgres port=5433", "user=postgres host=/other"
+    settings["environment"] |= {"POSTGRES_INITDB_WALDIR": "/wal/pg"}
+    settings["environment"] |= {} if image is images.POSTGRES_18 else {"PGDATA": f"{root}/pg"}
+    mounts = [f"data:{root}", "/wal", "/exports", shop.writable("space"), f"{shop.directory}/other:/other:ro"]
+    shop.deploy(image, ORDERS, own="-p5433", command="postgres -p 5433", volumes=mounts, **settings)
+    shop.run("sh", "-c", "chown postgres /space; until pg_isready -h /other; do sleep 0.2; done")
+    shop.psql(own, "CREATE TABLESPACE fast LOCATION '/space'", "ALTER TABLE orders SET TABLESPACE fast")
+    shop.psql(own, "UPDATE orders SET id = 2")
+
+    def change() -> None:
+        shop.psql(own, "DELETE FROM orders")
+        shop.psql(other, "CREATE DATABASE untouched")
+
+    shop.files_come_back(f"{root}/beside", "/wal/beside", "/exports/report", "/space/beside", change=change)
+    assert shop.psql(own, "TABLE orders") == ["2"]
+    assert shop.psql(f"{other} dbname=untouched", "SELECT 1") == ["1"]
+
+
+@pytest.mark.parametrize("name", ["mariadb", "mysql"])
+def test_mariadb_and_mysql_replace_only_their_own_server_and_only_their_own_files(shop: Shop, name: str) -> None:
+    own, other = "--socket=/run/own.sock", "--socket=/other/mysql.sock"
+
+    def sql(socket: str, statements: str) -> list[str]:
+        return shop.run(name, "--no-defaults", socket, "-uroot", f"-p{PASSWORD}", "-Ne", statements)
+
+    image = images.MYSQL_WITH_INIT if name == "mysql" else images.MARIADB_WITH_INIT
+    environment = {f"{name.upper()}_DATABASE": "shop", f"{name.upper()}_ROOT_PASSWORD": PASSWORD}
+    settings = shop.beside_another_server(image, f"{image.command} {other}", environment)
+    (shop.directory / "my.cnf").write_text("[client]\nhost=127.0.0.1\nprotocol=tcp\n[mysqldump]\nno-data\n")
+    mounts = ["data:/var/lib/mysql", "/exports", shop.writable("logs"), shop.writable("tables")]
+    mounts += [f"{shop.directory}/other:/other:ro", "./my.cnf:/etc/my.cnf:ro"]
+    command = f"{image.command} {own} --port=3307 --datadir=/var/lib/mysql/db --log-bin=/logs/bin"
+    command += " --loose-innodb-directories=/tables"
+    shop.deploy(image, ORDERS, name, own=own, command=command, volumes=mounts, tmpfs=["/run:mode=777"], **settings)
+    sql(own, "CREATE TABLE shop.notes (id int) DATA DIRECTORY = '/tables'; INSERT INTO shop.notes VALUES (2)")
+
+    def change() -> None:
+        sql(own, "DELETE FROM shop.notes")
+        sql(other, "CREATE DATABASE untouched")
+
+    shop.files_come_back("/var/lib/mysql/beside", "/exports/report", "/logs/beside", "/tables/beside", change=change)
+    assert sql(own, "SELECT * FROM shop.notes") == ["2"]
+    assert "untouched" in sql(other, "SHOW DATABASES")
+
+
+def test_a_client_can_log_in_after_a_restore_from_before_a_new_password(shop: Shop) -> None:
+    agent = shop.host.agent
+
+    def passwords() -> list[str]:
+        """Return the password in the container, if the server accepts it."""
+        log_in = 'PGPASSWORD=$(cat "$0") psql -w "host=db.1 user=postgres" -c "" && cat "$0"'
+        return agent.run("exec", "shop/db", "--", "sh", "-c", log_in, "/run/secrets/password").output.split()
+
+    agent.run("secret", "set", "password", stdin="old")
+    changes = {"environment": {"POSTGRES_PASSWORD_FILE": "/run/secrets/password"}}
+    shop.deploy(images.POSTGRES_WITH_INIT, ORDERS, volumes=["data:/var/lib/postgresql/data", "/exports"], **changes)
+    shop.run("sh", "-c", "echo saved > /exports/report")
+    shop.gary("backup")
+    shop.psql("user=postgres", "ALTER USER postgres PASSWORD 'new'")
+    agent.run("secret", "set", "password", stdin="new")
+    shop.hosts.eventually(lambda: passwords() == ["new"], TIMEOUT_S, "the container has the new password")
+    drill = agent.gary("drill", "shop", "--backup", "--check", "db=cat /exports/report", timeout_s=TIMEOUT_S)
+    assert drill["checks"][0]["drill"]["output"].split() == ["saved"]
+    assert "the present value of the secret password" in str(drill["not_checked"])
+    refused = agent.run("restore", "shop", "--yes")
+    assert (refused.exit_code, passwords()) == (5, ["new"])
+    agent.gary("restore", "shop", "--use-secret", "password=backup", timeout_s=TIMEOUT_S)
+    assert passwords() == ["old"]
+    assert "already has this value" in agent.run("secret", "set", "password", stdin="old").output
 
 
 def test_the_major_upgrade_works_in_a_drill_and_for_real_and_can_be_taken_back(shop: Shop) -> None:

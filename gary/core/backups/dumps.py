@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping
 
-from gary.core.backups.planning import PlannedPart, method_of
+from gary.core.backups.planning import method_of
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.jobs.job_dependencies import dependencies_through_jobs
 from gary.core.deployments.replication.replicated_groups import group_with
 from gary.core.deployments.volumes.data_mounts import data_mounts, omitted_mounts
-from gary.core.io.backup_requests import Reading
 from gary.model.identity import Slot
-from gary.spec import BackupPart, MountType, PartKind, Service
+from gary.spec import BackupPart, DumpRecipe, MountType, PartKind, Service
 from gary.spec.files import FileKind
 
 REPEAT_DELAYS_S = (10.0, 60.0)
@@ -25,15 +24,14 @@ _AFTER_TEMPORARY_SERVER = (
 
 
 def small_dumps(
-    state: State, saved: Iterable[BackupPart], planned: Sequence[PlannedPart]
+    state: State, saved: Iterable[BackupPart], replaced_bytes: Mapping[Slot, int]
 ) -> Iterator[tuple[Slot, str]]:
-    """Yield each slot whose dump is tiny beside its files, with a warning. That the dump lacks data is a guess."""
+    """Yield each slot whose dump is tiny beside the files that it replaces, with a warning. That is a guess."""
     for dump in (part for part in saved if part.kind is PartKind.DUMP):
         service = state.service(dump.name)
         if service is None or dict(service.service_labels).get(IGNORE_SMALL_DUMP, "").lower() == "true":
             continue
-        replaced = (item for item in planned if item.reading is Reading.ROOT and dump.name in item.part.slots)
-        if (size_bytes := sum(item.data.size_bytes for item in replaced)) > dump.size_bytes * _SIZE_RATIO_MAX:
+        if (size_bytes := replaced_bytes.get(dump.name, 0)) > dump.size_bytes * _SIZE_RATIO_MAX:
             warning = (
                 f"the dump of {dump.name} has only {dump.size_bytes:,} bytes, but its files have {size_bytes:,}, so "
                 "this backup replaces no older one with a plausible dump: check that the dump command covers every "
@@ -42,17 +40,17 @@ def small_dumps(
             yield dump.name, warning
 
 
-def load_command(state: State, slot: Slot) -> tuple[str, ...]:
+def load_command(state: State, slot: Slot) -> tuple[str, ...] | DumpRecipe:
     """Return the command that loads the slot's dump, which is empty if it has none.
 
     Backups have the command that the guide of Gary 0.16 gave for PostgreSQL, and nobody can edit it there. With the
     official image, it must also wait for the final server, and replace what the init scripts have created.
     """
-    command = method_of(state, slot).load
-    match command:
+    method = method_of(state, slot)
+    match command := method.load:
         case ("pg_restore", "-U", _, "-d", _, "--exit-on-error"):
             return ("sh", "-c", _AFTER_TEMPORARY_SERVER, "sh", *command, "--clean", "--if-exists")
-    return command
+    return method.recipe or command
 
 
 def obstacle_to_repeat(state: State, slot: Slot, parts: Iterable[BackupPart], *, has_addresses: bool = True) -> str:

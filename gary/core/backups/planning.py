@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
 from gary.core.backups.coverage import stopped_slots_with_data
+from gary.core.backups.database_files import relative_prefixes, roots_in
 from gary.core.deployments.backups.restores import unfinished
 from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.documents.state import State
@@ -15,7 +16,7 @@ from gary.core.deployments.volumes.data_mounts import data_mounts, uses_mount
 from gary.core.deployments.volumes.data_places import data_on, stored_data
 from gary.core.deployments.volumes.home_nodes import home_of
 from gary.core.deployments.volumes.mount_places import data_of
-from gary.core.io.backup_requests import Reading
+from gary.core.io.backup_requests import DatabaseFiles, Reading
 from gary.core.tasks import TaskFailed
 from gary.model.identity import NodeId, Slot, rendezvous, service_of
 from gary.model.reasons import ReasonCode
@@ -27,13 +28,17 @@ from gary.volumes.replication.snapshots import HeldSnapshot
 
 @dataclass(frozen=True, slots=True)
 class PlannedPart:
-    """A part without its snapshot, the data that it saves, and the slots that must stop while it is read."""
+    """A part without its snapshot, the data that it saves, and the slots that must stop while it is read.
+
+    ``excluded``: what dumps replace, as in ``SaveData``.
+    """
 
     part: BackupPart
     data: FoundData
     reading: Reading
     stopped: tuple[Slot, ...] = ()
     snapshot: HeldSnapshot | None = None
+    excluded: tuple[str, ...] = ()
 
 
 def repository_of(backup: Backup) -> Repository:
@@ -111,11 +116,12 @@ def plan_parts(
     local: Sequence[Slot],
     slots: Sequence[Slot],
     data: Sequence[FoundData],
-    snapshot: HeldSnapshot | None = None,
+    snapshot: HeldSnapshot | None,
+    databases: Mapping[Slot, DatabaseFiles],
 ) -> list[PlannedPart]:
     """Return a part for each volume and path in ``data``, which ``slots`` write to and the ``local`` slots may use.
 
-    Nothing stops for data that is read from a ``snapshot``.
+    Nothing stops for data that is read from a ``snapshot``. ``databases`` has the slots that are dumped by a recipe.
     """
     planned = []
     for found in data:
@@ -124,21 +130,36 @@ def plan_parts(
             continue
         users = [mount.slot, *(slot for slot in local if slot != mount.slot and uses_mount(state, slot, mount))]
         writers = [slot for slot in users if slot == mount.slot or uses_mount(state, slot, mount, writes=True)]
-        stopped = tuple(slot for slot in writers if not method_of(state, slot).live and snapshot is None)
-        if all(method_of(state, slot).dump for slot in writers):
-            reading, stopped = Reading.LIVE if found.is_file else Reading.ROOT, ()
-        else:
-            reading = Reading.STOPPED if stopped else Reading.LIVE
+        excluded, running = _replaced_by_dumps(state, found, writers, databases)
+        stopped = tuple(slot for slot in writers if not (slot in running or method_of(state, slot).live or snapshot))
+        reading = Reading.STOPPED if stopped else Reading.LIVE
         part = BackupPart(
             PartKind(mount.kind),
             mount.name,
             tuple(slot for slot in users if _is_replicated(state, slot)),
-            files=0 if reading is Reading.ROOT else found.files,
+            files=found.files,
             is_file=found.is_file,
             owner_offset=found.owner_offset,
         )
-        planned.append(PlannedPart(part, found, reading, tuple(filter(state.wants, stopped)), snapshot))
+        planned.append(PlannedPart(part, found, reading, tuple(filter(state.wants, stopped)), snapshot, excluded))
     return planned
+
+
+def _replaced_by_dumps(
+    state: State, found: FoundData, writers: Sequence[Slot], databases: Mapping[Slot, DatabaseFiles]
+) -> tuple[tuple[str, ...], Sequence[Slot]]:
+    """Return the prefixes in ``found`` that dumps replace, and the ``writers`` that therefore need not stop.
+
+    Another writer may have put files of its own into a database's directory. All files are then saved.
+    """
+    if all(method_of(state, slot).dump for slot in writers):
+        return () if found.is_file else ("",), writers
+    dumping, data, transient = [slot for slot in writers if slot in databases], set[str](), set[str]()
+    for slot in dumping:
+        files, roots = databases[slot], roots_in(state.name, state.services[service_of(slot)], slot, found.mount)
+        data.update(relative_prefixes(files.data, files.targets, roots))
+        transient.update(relative_prefixes(files.transient, files.targets, roots))
+    return ((), ()) if data and len(dumping) < len(writers) else (tuple(sorted(data | transient)), dumping)
 
 
 def replaceable_data(state: State, node: NodeId, parts: Sequence[BackupPart]) -> frozenset[DataMount]:

@@ -7,12 +7,14 @@ coordinator, or this agent.
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from gary.core.backups.catalog import BackupName, SnapshotRole, path_of
 from gary.core.backups.coverage import stopped_slots_with_data
+from gary.core.backups.database_files import mount_targets
 from gary.core.backups.dumps import confidential_values, small_dumps
 from gary.core.backups.job import Job
 from gary.core.backups.node_interface import STOP_POLL_S, BackupNode
@@ -23,15 +25,16 @@ from gary.core.deployments.containers.kept_containers import STOPPED_FOR_BACKUP
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.volumes.data_mounts import data_mounts
-from gary.core.io.backup_requests import Access, Reading, Saved, SaveData, SaveDump
+from gary.core.io.backup_requests import Access, DatabaseFiles, LocateDatabase, Reading, Saved, SaveData, SaveDump
 from gary.core.io.data_requests import DataOwner, FindData
 from gary.core.replication.operations import SnapshotHold
 from gary.core.tasks import TaskFailed
 from gary.core.volumes.moves.node_interface import owner_of
-from gary.model.identity import Slot
+from gary.model.identity import Slot, service_of
 from gary.runtime.base import ContainerState
-from gary.spec import Backup, BackupPart, PartKind
+from gary.spec import Backup, BackupPart, DumpRecipe, PartKind
 from gary.spec.codec import part_to_json
+from gary.volumes.base import FoundData
 from gary.volumes.replication.snapshots import HeldSnapshot
 
 if TYPE_CHECKING:
@@ -57,6 +60,7 @@ class SlotBackup:
         self._asked_at = here.clock.now
         self._parts: list[BackupPart] = []
         self._small_dumps: dict[Slot, str] = {}
+        self._replaced_bytes = Counter[Slot]()
         self._stopped: list[Slot] = []
         self._stopped_s = 0.0
         self._holds: list[SnapshotHold] = []
@@ -126,15 +130,15 @@ class SlotBackup:
         job.step = "finding the data"
         planned = await self._plan()
         for slot in self.slots:
-            if command := method_of(state, slot).dump:
-                await self._dump(access, slot, command)
-        self._small_dumps = dict(small_dumps(state, self._parts, planned))
+            if (method := method_of(state, slot)).has_dump:
+                await self._dump(access, slot, method.recipe or method.dump)
         final = [item for item in planned if item.stopped]
         job.step = "reading the files while the services run"
         await self._save(access, [item for item in planned if not item.stopped])
         await self._read(access, final, SnapshotRole.FIRST_PASS, Reading.FIRST)
         if final:
             await self._save_stopped(access, backup, final)
+        self._small_dumps = dict(small_dumps(state, self._parts, self._replaced_bytes))
 
     async def _plan(self) -> list[PlannedPart]:
         here, deployment, planned = self._node, self._deployment, []
@@ -152,18 +156,32 @@ class SlotBackup:
         owner, mounts = owner_of(self._node, deployment, local), data_mounts(deployment.state, slots)
         request = FindData(owner, mounts, may_be_shared=True, snapshot=snapshot)
         data = await deployment.data_gate.read(owner_of(self._node, deployment, slots).services, request)
-        return plan_parts(deployment.state, local, slots, data, snapshot)
+        recipes = {slot: method_of(deployment.state, slot).recipe for slot in slots}
+        databases = {slot: await self._locate(slot, recipe, data) for slot, recipe in recipes.items() if recipe}
+        return plan_parts(deployment.state, local, slots, data, snapshot, databases)
 
-    async def _dump(self, access: Access, slot: Slot, command: tuple[str, ...]) -> None:
+    async def _locate(self, slot: Slot, recipe: DumpRecipe, data: Sequence[FoundData]) -> DatabaseFiles:
+        state, container = self._deployment.state, self._running_container(slot)
+        targets = mount_targets(state.services[service_of(slot)], slot, (each.mount for each in data))
+        request = LocateDatabase(self.job.id, container, recipe, targets, confidential_values(state, slot))
+        try:
+            return await self.job.tasks.io(request)
+        except TaskFailed as error:
+            raise TaskFailed(f"cannot dump {slot}: {error}") from error
+
+    def _running_container(self, slot: Slot) -> str:
         containers = self._deployment.local_slots.containers().get(slot, ())
         running = next((container for container in containers if container.state is ContainerState.RUNNING), None)
         if running is None:
             raise TaskFailed(f"cannot dump {slot}: it is not running")
-        self.job.step = f"dumping {slot}"
+        return running.id
+
+    async def _dump(self, access: Access, slot: Slot, command: tuple[str, ...] | DumpRecipe) -> None:
+        container, self.job.step = self._running_container(slot), f"dumping {slot}"
         part, hidden = BackupPart(PartKind.DUMP, slot, (slot,)), confidential_values(self._deployment.state, slot)
         try:
             saved = await self.job.tasks.io(
-                SaveDump(access, self.name.tags(SnapshotRole.PART), path_of(part), running.id, command, hidden)
+                SaveDump(access, self.name.tags(SnapshotRole.PART), path_of(part), container, command, hidden)
             )
         except TaskFailed as error:
             raise TaskFailed(f"cannot dump {slot}: {error}") from error
@@ -175,7 +193,7 @@ class SlotBackup:
         """Save all parts at once. By default, each is read as its plan says."""
         tasks, tags, owner = self.job.tasks, self.name.tags(role), self._owner()
         requests = (
-            SaveData(access, tags, path_of(it.part), owner, it.data, reading or it.reading, it.snapshot)
+            SaveData(access, tags, path_of(it.part), owner, it.data, reading or it.reading, it.snapshot, it.excluded)
             for it in planned
         )
         return list((await tasks.all_of(dict(enumerate(map(tasks.io, requests))))).values())
@@ -193,7 +211,10 @@ class SlotBackup:
         for item, saved in zip(planned, results, strict=True):
             # restic counts the holes of sparse files, but a restore needs no space for them.
             size_bytes = min(saved.size_bytes, item.data.size_bytes)
-            self._parts.append(replace(item.part, snapshot=saved.snapshot, size_bytes=size_bytes))
+            files = 0 if item.excluded and not size_bytes else item.part.files
+            self._parts.append(replace(item.part, snapshot=saved.snapshot, size_bytes=size_bytes, files=files))
+            for slot in item.part.slots if item.excluded else ():
+                self._replaced_bytes[slot] += item.data.size_bytes - size_bytes
 
     async def _save_stopped(self, access: Access, backup: Backup, planned: Sequence[PlannedPart]) -> None:
         here, local_slots, job = self._node, self._deployment.local_slots, self.job

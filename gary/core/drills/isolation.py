@@ -142,7 +142,9 @@ def _obstacle(spec: Spec, service: Service, mounts: OwnMounts) -> str:
 
 
 def _has_data(service: Service) -> bool:
-    return bool(sources(service) or service.replicate or service.backup.dump) or any(map(is_anonymous, service.mounts))
+    return bool(sources(service) or service.replicate or service.backup.has_dump) or any(
+        map(is_anonymous, service.mounts)
+    )
 
 
 def _isolated(service: Service, drill: Drill, mounts: OwnMounts, left_out: Collection[str], copy: int) -> Service:

@@ -12,7 +12,7 @@ from enum import Enum, auto
 from gary.core.io.base import IoRequest
 from gary.core.io.data_requests import DataOwner
 from gary.model.identity import DeploymentId, Slot
-from gary.spec import Port
+from gary.spec import DumpRecipe, Port
 from gary.spec.repositories import Repository
 from gary.transfer.base import Content
 from gary.volumes.base import DataMount, FoundData
@@ -55,8 +55,6 @@ class Reading(Enum):
     """No service is stopped. Unless the data is read from a snapshot, a file that vanishes is no error."""
     STOPPED = auto()
     """It is an error if a running container can write to the data, unless its service allows live copies."""
-    ROOT = auto()
-    """Only the directory itself is saved, with its owner and mode."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +89,8 @@ class SaveData(IoRequest[Saved]):
     """Request to save a volume, directory or file. ``path`` is its path in the snapshot, and ends with ``/data``.
 
     It waits for a locked repository, but only briefly if services are stopped. Replicated data is read from
-    ``snapshot``.
+    ``snapshot``. An entry whose relative path begins with one of ``excluded`` is left out. So with an empty prefix,
+    only the directory itself is saved, with its owner and mode.
     """
 
     access: Access
@@ -101,6 +100,30 @@ class SaveData(IoRequest[Saved]):
     data: FoundData
     reading: Reading
     snapshot: HeldSnapshot | None = None
+    excluded: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class DatabaseFiles:
+    """Where a database's files are in its container, as prefixes of paths without symbolic links.
+
+    ``data``: what its dump replaces. ``transient``: sockets and lock files. ``targets``: each mount's real path.
+    """
+
+    data: tuple[str, ...]
+    transient: tuple[str, ...]
+    targets: Mapping[str, str]
+
+
+@dataclass(frozen=True, slots=True)
+class LocateDatabase(IoRequest[DatabaseFiles]):
+    """Request to ask the server in a container where its files are. ``targets``: the paths of all its mounts."""
+
+    job: str
+    container: str
+    recipe: DumpRecipe
+    targets: tuple[str, ...]
+    confidential: tuple[str, ...] = field(default=(), repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,7 +134,7 @@ class SaveDump(IoRequest[Saved]):
     tags: tuple[str, ...]
     path: str
     container: str
-    command: tuple[str, ...] = field(repr=False)
+    command: tuple[str, ...] | DumpRecipe = field(repr=False)
     confidential: tuple[str, ...] = field(default=(), repr=False)
     """The values that an error must not show, besides the command's arguments."""
 
@@ -177,7 +200,7 @@ class LoadDump(IoRequest[None]):
     snapshot: str
     path: str
     container: str
-    command: tuple[str, ...] = field(repr=False)
+    command: tuple[str, ...] | DumpRecipe = field(repr=False)
     slot: Slot
     confidential: tuple[str, ...] = field(default=(), repr=False)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import posixpath
+import re
 import shutil
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AsyncExitStack
@@ -13,6 +14,7 @@ from functools import partial, wraps
 from pathlib import Path
 from typing import Any, Final, Protocol, TypeVar
 
+from gary.backups import recipes
 from gary.backups.client_filter import ClientFilter
 from gary.backups.container_commands import ContainerCommand
 from gary.backups.contents import adopt_contents, link_contents
@@ -23,12 +25,14 @@ from gary.core.host.host_policy import HostUse, Policy
 from gary.core.io.backup_requests import (
     Access,
     CheckRepository,
+    DatabaseFiles,
     EndJob,
     ForgetSnapshots,
     HasRepository,
     KeepClientsOut,
     ListSnapshots,
     LoadDump,
+    LocateDatabase,
     MeasureJob,
     Reading,
     ReadManifest,
@@ -50,6 +54,7 @@ from gary.daemon.volumes.data_host import DataHost
 from gary.daemon.volumes.data_locations import DataLocator, slots_of
 from gary.network.base import NetworkFailed
 from gary.runtime.errors import RuntimeFailure
+from gary.spec import DumpRecipe
 from gary.spec.repositories import Backend
 from gary.system import shares
 from gary.system.syscalls import syncfs
@@ -135,6 +140,13 @@ class BackupJobs:
         command = ContainerCommand(self._engine_url, request.container, request.command)
         return await self.run_in_job(request.job, lambda job: command.check())
 
+    @fails_with(DataError, OSError, describe=paths.describe)
+    async def locate_database(self, request: LocateDatabase) -> DatabaseFiles | IoFailure:
+        words = recipes.locate_command(request.recipe, request.targets)
+        command = ContainerCommand(self._engine_url, request.container, words, request.confidential, is_public=True)
+        output = await self.run_in_job(request.job, lambda job: command.output())
+        return output if isinstance(output, IoFailure) else recipes.located(output, request.targets)
+
     async def run_in_job(self, id: str, work: Callable[[HostJob], Coroutine[Any, Any, T]]) -> T | IoFailure:
         """Run ``work`` until it or the job ``id`` ends."""
         job = self._jobs.setdefault(id, HostJob(self._root / id))
@@ -167,7 +179,7 @@ class BackupJobs:
 
     @_in_job
     async def save_dump(self, job: HostJob, restic: Restic, request: SaveDump) -> Saved:
-        dump = ContainerCommand(self._engine_url, request.container, request.command, request.confidential).dump
+        dump = self._command(request, recipes.dump_command).dump
         save = partial(restic.save_stream, request.path, request.access.application, request.tags, dump)
         return Saved(*await restic.despite_locks(save))
 
@@ -209,7 +221,7 @@ class BackupJobs:
 
     @_in_job
     async def load_dump(self, job: HostJob, restic: Restic, request: LoadDump) -> None:
-        load = ContainerCommand(self._engine_url, request.container, request.command, request.confidential).load
+        load = self._command(request, recipes.load_command).load
         await restic.read_stream(request.snapshot, request.path, load)
         own = request.access.deployment, request.slot
         mounts = (await self._data.locator()).storage.mounts
@@ -236,6 +248,13 @@ class BackupJobs:
     async def close(self) -> None:
         for id in list(self._jobs):
             await self._end(id)
+
+    def _command(
+        self, request: SaveDump | LoadDump, of_recipe: Callable[[DumpRecipe], tuple[str, ...]]
+    ) -> ContainerCommand:
+        given = request.command
+        words, is_public = (of_recipe(given), True) if isinstance(given, DumpRecipe) else (given, False)
+        return ContainerCommand(self._engine_url, request.container, words, request.confidential, is_public=is_public)
 
     def _spawn(self, job: HostJob, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         task = asyncio.create_task(work)
@@ -281,11 +300,10 @@ class BackupJobs:
         mount, reading = request.data.mount, request.reading
         if job.repository is not None and job.repository.is_relative_to(path):
             raise DataError(f"the repository is inside {mount}, which is part of the backup")
-        live = [slot for slot in slots_of(request.owner) if request.owner.services[slot.slot].backup.live]
-        options = {
-            Reading.FIRST: (),
-            Reading.ROOT: ("--exclude", "/*" * (1 + request.path.count("/"))),
-        }.get(reading, ("--force",))
+        services = request.owner.services
+        live = [slot for slot in slots_of(request.owner) if services[slot.slot].backup.allows_live_reading]
+        options = [] if reading is Reading.FIRST else ["--force"]
+        options += (f"--exclude={_pattern(f'{request.path}/{prefix}')}*" for prefix in request.excluded)
         try:
             async with paths.in_thread(paths.opened(path)) as descriptor:
                 source, host = Bind(descriptor, request.path), request.access.application
@@ -307,6 +325,11 @@ class BackupJobs:
             async with paths.in_thread(paths.directory(stage.writable)) as descriptor:
                 await restic.restore(snapshot, stage.writable, posixpath.dirname(path))
                 await asyncio.to_thread(syncfs, descriptor)
+
+
+def _pattern(path: str) -> str:
+    """Return the restic pattern that matches only ``path``."""
+    return re.sub(r"[][*?\\]", r"\\\g<0>", path)
 
 
 def _flush(path: Path) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import fields
 
 from gary.spec import limits
-from gary.spec.backups import Backup, BackupMethod, BackupPart, PartKind, Restore, Retention
+from gary.spec.backups import Backup, BackupMethod, BackupPart, DumpRecipe, PartKind, Restore, Retention
 from gary.spec.model import (
     SpecError,
 )
@@ -24,17 +24,15 @@ from gary.spec.schema.mounts import FILE
 from gary.spec.schema.scalars import BYTES, LONG, NON_EMPTY, SECONDS, parsed
 from gary.spec.schema.schedules import TIME_ZONE
 
-_BACKUP_METHOD = instance_of(BackupMethod, Record({"live": flag, "dump": list_of(LONG), "load": list_of(LONG)}))
+_BACKUP_METHOD = instance_of(
+    BackupMethod, Record({"live": flag, "dump": list_of(LONG), "load": list_of(LONG), "recipe": one_of(DumpRecipe)})
+)
 
 
 def read_backup_method(value: object, path: str) -> BackupMethod:
     method = _BACKUP_METHOD(value, path)
-    if bool(method.dump) != bool(method.load) or (method.live and method.dump):
-        raise SpecError(path, "must have either live, or both dump and load")
-    if method.recipe:
-        from gary.spec.dump_recipes import RECIPES
-
-        return RECIPES.get(method.recipe, method)  # A newer Gary may have more.
+    if bool(method.dump) != bool(method.load) or sum(map(bool, (method.live, method.dump, method.recipe))) > 1:
+        raise SpecError(path, "must have either live, or recipe, or both dump and load")
     return method
 
 

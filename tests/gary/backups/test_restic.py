@@ -149,13 +149,24 @@ async def test_a_single_file_and_an_emptied_directory_come_back(here: Host) -> N
     file, directory = write(here.files / "settings", "one"), write(here.files / "db" / "table", "rows").parent
     os.chown(directory, 70, 70)
     used = await opened(here)
-    for path, reading in ((file, Reading.LIVE), (directory, Reading.ROOT)):
-        request = await saving(here, used, reading, path_mount(path))
+    for path, excluded in ((file, ()), (directory, ("",))):
+        request = replace(await saving(here, used, Reading.LIVE, path_mount(path)), excluded=excluded)
         saved = await here.ask(request)
         write(file, "one" if path is directory else "two")
         await restore(here, request, saved.snapshot)
         assert file.read_text() == "one"
     assert (list(directory.iterdir()), directory.stat().st_uid) == ([], 70)
+
+
+async def test_exactly_the_entries_with_an_excluded_prefix_are_left_out(here: Host) -> None:
+    root, kept = here.files / "[db]", {"18/docker.txt", "a/18/docker/table", "logs/binary", "x/rows"}
+    for name in (*kept, "18/docker/table", "18/docker/.hidden", "logs/bin.1", "[x]/rows", "*/rows"):
+        write(root / name, "rows")
+    request = await saving(here, await opened(here), Reading.LIVE, path_mount(root))
+    saved = await here.ask(replace(request, excluded=("18/docker/", "logs/bin.", "[x]/", "*/")))
+    await restore(here, request, saved.snapshot)
+    assert {str(path.relative_to(root)) for path in root.rglob("*") if path.is_file()} == kept
+    assert (root / "18" / "docker").is_dir()
 
 
 @slow

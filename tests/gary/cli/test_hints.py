@@ -117,7 +117,7 @@ def test_every_flag_that_a_message_names_exists() -> None:
         "gary/network/firewall/engine_rules.py",
         "gary/transfer/replication/snapshot_streams.py",
     )
-    other_programs += ("gary/cli/deploy/unsaved_data.py", "gary/spec/dump_recipes.py")
+    other_programs += ("gary/cli/deploy/unsaved_data.py", "gary/spec/dump_recipes.py", "gary/backups/recipes.py")
     named = [
         (place, flag)
         for place, text in _messages()

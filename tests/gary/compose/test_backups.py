@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from typing import Any
 
 import pytest
@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from gary.compose import ComposeErrors, load
 from gary.spec import BackupMethod, Retention, Spec, decode, encode, fingerprint
-from gary.spec.codec import from_stored_json, to_json
+from gary.spec.codec import to_json
 from gary.spec.repositories import repository, ssh_destination
 
 S3 = "s3:https://s3.example.com:9000/bucket/shop"
@@ -44,16 +44,35 @@ def test_the_settings_survive_encoding_and_replace_no_container() -> None:
 
 
 @pytest.mark.parametrize("name", ["postgres", "mariadb", "mysql"])
-def test_a_recipe_needs_no_health_check_and_a_stored_one_is_read_in_its_present_version(name: str) -> None:
+def test_a_recipe_needs_no_health_check_and_is_stored_by_its_name(name: str) -> None:
     spec = parse({"x-gary": {"backup": {"dump": name}}})
     assert fingerprint(spec.services[0]) == fingerprint(parse().services[0])
-    stored = to_json(spec)
-    method = stored["services"]["db"]["backup"]
-    assert method.keys() == {"dump", "load"}, "Gary 0.17 knows no other key"
-    method["dump"][2] = method["load"][2] = "an earlier script"
-    assert from_stored_json(stored) == spec
-    method["dump"][3] += "-of-a-newer-release"
-    assert from_stored_json(stored).services[0].backup.load[2] == "an earlier script"
+    assert to_json(spec)["services"]["db"]["backup"] == {"recipe": name}
+    assert decode(encode(spec)) == spec
+
+
+@pytest.mark.parametrize(
+    ("name", "service", "reason"),
+    [
+        ("mysql", {"environment": {"MYSQL_RANDOM_ROOT_PASSWORD": "no"}}, "hides that password"),
+        ("mariadb", {"environment": {"MARIADB_ROOT_PASSWORD_HASH_FILE": "/hash"}}, "hides that password"),
+        ("mariadb", {"environment": {"MARIADB_RANDOM_ROOT_PASSWORD": ""}}, ""),
+        ("postgres", {"environment": {"MYSQL_RANDOM_ROOT_PASSWORD": "1", "PGHOST": "other"}}, ""),
+        ("mysql", {"image": "mariadb:11"}, "another kind of database"),
+        ("postgres", {"image": "postgres:18"}, ""),
+        ("postgres", {"command": "postgres -c unix_socket_directories=''"}, "no socket file"),
+        ("postgres", {"command": "postgres -c unix_socket_directories=/tmp"}, ""),
+        ("postgres", {"volumes": ["/var/lib/postgresql/18/docker/pg_wal"]}, "needs an empty /var/lib/postgresql/18/"),
+        ("postgres", {"volumes": ["/var/lib/postgresql/exports"]}, ""),
+        ("postgres", {"volumes": ["/pg/exports"], "environment": {"PGDATA": "/pg/"}}, "needs an empty /pg,"),
+        ("postgres", {"volumes": ["/var/lib/postgresql/data/pg"], "command": "-D /var/lib/postgresql/data/pg"}, ""),
+        ("mysql", {"volumes": ["/var/lib/mysql/exports"]}, "needs an empty /var/lib/mysql,"),
+        ("mysql", {"volumes": ["/var/lib/mysql-files", "/var/lib/mysql/exports"], "command": "--datadir=/db"}, ""),
+    ],
+)
+def test_a_recipe_is_refused_where_it_cannot_work(name: str, service: dict[str, Any], reason: str) -> None:
+    with pytest.raises(ComposeErrors, match=reason) if reason else nullcontext():
+        parse({"x-gary": {"backup": {"dump": name}}, **service})
 
 
 @pytest.mark.parametrize(

@@ -1,14 +1,20 @@
 # As in the public image, init scripts run on a temporary server without TCP, and root needs its password.
 # healthcheck.sh logs in with a random password that is stored in the volume.
-set -- "$@" --user=nobody --datadir=/var/lib/mysql --skip-name-resolve
+unset MYSQL_HOST MYSQL_TCP_PORT MYSQL_UNIX_PORT
+datadir=/var/lib/mysql socket=
+for each; do
+    case $each in --datadir=*) datadir=${each#*=};; --socket=*) socket=$each; esac
+done
+set -- "$@" --user=nobody --datadir="$datadir" --skip-name-resolve
 mkdir -p -m 777 /run/mysqld
 cat > /bin/healthcheck.sh <<'SCRIPT'
 #!/bin/sh
 [ "$(mariadb -u healthcheck "-p$(cat /var/lib/mysql/.password)" -Ne 'SELECT @@skip_networking')" = 0 ]
 SCRIPT
 chmod +x /bin/healthcheck.sh
-if [ ! -e /var/lib/mysql/mysql ]; then
-    chown nobody /var/lib/mysql
+if [ ! -e "$datadir/mysql" ]; then
+    mkdir -p "$datadir"
+    chown nobody "$datadir"
     cat /proc/sys/kernel/random/uuid > /var/lib/mysql/.password
     {
         printf '%s;\n' 'CREATE DATABASE mysql' 'USE mysql' 'SET @auth_root_socket = NULL'
@@ -17,8 +23,8 @@ if [ ! -e /var/lib/mysql/mysql ]; then
         done
     } | "$@" --bootstrap
     "$@" --skip-networking &
-    until mariadb -e 'DO 1' 2> /dev/null; do sleep 0.2; done
-    cat - /docker-entrypoint-initdb.d/*.sql <<SQL | mariadb
+    until mariadb --no-defaults $socket -e 'DO 1' 2> /dev/null; do sleep 0.2; done
+    cat - /docker-entrypoint-initdb.d/*.sql <<SQL | mariadb --no-defaults $socket
 SET PASSWORD = PASSWORD('${MARIADB_ROOT_PASSWORD:-$(cat "$MARIADB_ROOT_PASSWORD_FILE")}');
 CREATE USER healthcheck@localhost IDENTIFIED BY '$(cat /var/lib/mysql/.password)';
 CREATE DATABASE $MARIADB_DATABASE;

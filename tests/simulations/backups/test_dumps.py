@@ -11,8 +11,8 @@ from gary.core.deployments.documents.state import State
 from gary.model.identity import Generation
 from gary.runtime.base import StartRequest
 from gary.runtime.memory import Behaviour
-from gary.spec import BackupMethod, BackupPart, Mount, MountType, PartKind, Port, Retention, Service
-from gary.spec.dump_recipes import RECIPES
+from gary.spec import BackupMethod, BackupPart, DumpRecipe, Mount, MountType, PartKind, Port, Retention, Service
+from gary.spec.replication import Replicate
 from simulations.host import Host
 from tests.simulations.backups.test_backups import DB, DUMPING, VOLUME, WEB, Site, shop
 from tests.simulations.replicated import OFTEN
@@ -22,6 +22,8 @@ PUBLISHED = replace(DUMPING, ports=(Port(5432, host=5432),))
 CLIENT = replace(WEB, environment=(("URL", "postgres://db:5432/shop"),))
 DATA = BackupPart(PartKind.VOLUME, "shop_data", ("db/1",))
 SHARED_NAMESPACE = "programs that share its network namespace may have written to it"
+RECIPE = replace(DB, backup=BackupMethod(recipe=DumpRecipe.POSTGRES))
+EXPORTS = Mount(MountType.VOLUME, "exports", "/exports")
 TINY = replace(DUMPING, backup=BackupMethod(dump=("dump-nothing",), load=("load",)))
 
 
@@ -45,11 +47,37 @@ def test_an_interrupted_load_is_repeated_in_empty_volumes(service: Service) -> N
 
 @pytest.mark.long
 def test_a_recipe_is_loaded_without_a_health_check() -> None:
-    it = Site(shop(replace(DB, backup=RECIPES["postgres"]), WEB), hosts=1)
+    it = Site(shop(RECIPE, WEB), hosts=1)
     it.backup()
     it.restore()
     it.until(it.is_restored)
     assert len(it.store.loads) == 1
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("replicate", [None, OFTEN], ids=("ordinary", "replicated"))
+def test_a_recipe_replaces_only_the_volume_of_its_database(replicate: Replicate | None) -> None:
+    mounts = (VOLUME, EXPORTS, Mount(MountType.VOLUME, "", "/logs"))
+    it = Site(shop(replace(RECIPE, mounts=mounts, replicate=replicate)), has_private_networks=True)
+    result = it.backup()
+    has_files = {part["name"]: part["size_bytes"] > 0 for part in result["parts"]}
+    assert (has_files, result["stopped"]) == (
+        {"db/1": True, "shop_data": False, "shop_exports": True, "/logs": True},
+        [],
+    )
+    it.restore()
+    it.until(it.is_restored, 120.0)
+    ((_, found),) = it.starts
+    assert len([run for run in found if run.slot == "db/1"]) == 2
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("shared", "stopped"), [(EXPORTS, ["web/1"]), (VOLUME, ["db/1", "web/1"])])
+def test_a_database_stops_only_if_another_service_writes_to_its_own_volume(shared: Mount, stopped: list[str]) -> None:
+    it = Site(shop(replace(RECIPE, mounts=(VOLUME, EXPORTS)), replace(WEB, mounts=(shared,))), hosts=1)
+    result = it.backup()
+    assert [row["slot"] for row in result["stopped"]] == stopped
+    assert all(part["size_bytes"] for part in result["parts"] if part["name"] == f"shop_{shared.source}")
 
 
 @pytest.mark.long

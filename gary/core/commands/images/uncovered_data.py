@@ -44,7 +44,7 @@ def uncovered_data_warnings(state: State, spec: Spec, declared: Mapping[str, Seq
     could_cover = [service for service in services if service.replicate or replicates_by_default(service)]
     if could_cover and not any(service.replicate or has_more[service.name] for service in could_cover):
         warnings.append(f"replicate covers no data{doubt}; {_FIX}")
-    if spec.backup is not None and not any(has_more[service.name] or service.backup.dump for service in services):
+    if spec.backup is not None and not any(has_more[service.name] or service.backup.has_dump for service in services):
         coming = State(specs={Generation("", 0, "0"): spec})
         if not data_mounts(coming, (f"{service.name}/1" for service in services)):
             warnings.append(f"the backups will contain no data{doubt}; {_FIX}")

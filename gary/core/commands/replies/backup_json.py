@@ -128,10 +128,12 @@ def _notes(spec: Spec) -> list[str]:
         f"{spec.backup.max_downtime_s:g} s; a service's x-gary.backup can avoid that",
         *(f"backups leave out {line}" for line in left_out(state)),
     ]
-    if as_files := [name for name in replicated if not state.services[name].backup.dump]:
+    if as_files := [name for name in replicated if not state.services[name].backup.has_dump]:
         notes.append(f"backups do not stop {listed(as_files)}: replicated data is read from a snapshot")
     if dumping := [service.name for service in spec.services if service.backup.dump]:
         notes.append(f"backups have a dump of {listed(dumping)} instead of the writable volumes and directories")
+    if databases := [service.name for service in spec.services if service.backup.recipe]:
+        notes.append(f"backups have a dump of {listed(databases)}, and read all other files there without a stop")
     if backend_of(spec.backup.repository) is Backend.DIRECTORY:
         notes.append(
             f"the backups are in {spec.backup.repository} on the host that has the data, and are lost with its disk "

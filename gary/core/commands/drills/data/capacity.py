@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
@@ -79,10 +80,12 @@ async def check(here: CommandedNode, original: Deployment, spec: Spec, source: D
 
 async def _restored_bytes(here: CommandedNode, original: Deployment, source: DrillSource) -> int:
     """Estimate the restored data. A loaded dump takes about as much space as the live data that it was made from."""
-    dumps = {part.name: part.size_bytes for part in source.parts if part.kind is PartKind.DUMP}
+    dumps = {part.name for part in source.parts if part.kind is PartKind.DUMP}
     live = (await measure_everywhere(here, original)).sizes if dumps else {}
-    loaded = (
-        max(dump_bytes, sum(size.size_bytes for mount, size in live.items() if mount.slot == slot))
-        for slot, dump_bytes in dumps.items()
+    saved = Counter[str]()
+    for part in source.parts:
+        saved[part.slots[0]] += part.size_bytes
+    return sum(
+        max(saved_bytes, sum(size.size_bytes for mount, size in live.items() if mount.slot == slot and slot in dumps))
+        for slot, saved_bytes in saved.items()
     )
-    return sum(loaded) + sum(part.size_bytes for part in source.parts if part.kind is not PartKind.DUMP)

@@ -165,7 +165,7 @@ class DrillSource:
                 data = await find_data(here, original, slots, snapshot, state)
                 self.parts += [
                     replace(each.part, snapshot=id, size_bytes=each.data.size_bytes, files=each.data.files)
-                    for each in plan_parts(state, slots, slots, data, snapshot)
+                    for each in plan_parts(state, slots, slots, data, snapshot, {})
                     if each.part.slots
                 ]
         self.spec = with_done_jobs(self.spec, self._completed_jobs, self.parts)
