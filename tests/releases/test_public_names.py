@@ -11,7 +11,7 @@ import pytest
 from tests.releases import recorded
 from tests.releases.surface import breaks, describe
 
-ANNOUNCED = {"0.17.0": ["gary.runtime.projects.Projects.layer_files: is newly required"]}
+ANNOUNCED = {}
 """The breaks that the changelog lists, because users gain from them."""
 
 

@@ -23,7 +23,7 @@ from gary.cli.demo.engines import ProcessEngine
 from gary.protocol import operations as ops
 from gary.storage.sqlite import FILE_NAME
 from gary.system.default_paths import KEY_SOCKET_NAME
-from tests.engines.releases import COMMITS, check_out, installed
+from tests.engines.releases import COMMITS, PREVIOUS, check_out, installed
 from tests.gary.real_agents import RealAgent
 from tests.gary.state.diary import state_dir_with_diary
 from tests.gary.state.on_engines import state_dir_from_docker
@@ -219,8 +219,16 @@ def record_laptop(release: str, target: Path) -> None:
 def record_simulated_clusters() -> None:
     with tempfile.TemporaryDirectory() as tree:
         check_out(LAST_WITH_OLD_AGENTS, Path(tree))
-        command = [sys.executable, "-P", str(HERE / "simulating.py"), str(HERE)]
+        command = [sys.executable, str(HERE / "simulating.py"), str(HERE)]
         subprocess.run(command, env={"PYTHONPATH": tree}, check=True)
+
+
+def record_features(release: str) -> None:
+    """Run some of the release's own simulations, and keep their clusters; see ``harvesting``."""
+    with tempfile.TemporaryDirectory() as tree:
+        check_out(COMMITS[release], Path(tree))
+        command = [sys.executable, str(HERE / "harvesting.py"), str(HERE / release / "simulated")]
+        subprocess.run(command, cwd=tree, env={"PYTHONPATH": tree}, check=True)
 
 
 def main(folder: str) -> None:
@@ -236,6 +244,8 @@ def main(folder: str) -> None:
         record_diary(COMMITS[folder], target)
         record_clusters(folder, target)
         record_laptop(folder, target)
+        if folder == PREVIOUS:
+            record_features(folder)
 
 
 if __name__ == "__main__":

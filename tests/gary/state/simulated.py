@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import lzma
 from collections import Counter
+from dataclasses import fields
 from enum import Enum
 from typing import Any
 
@@ -12,6 +13,7 @@ import pytest
 
 from gary import spec
 from gary.core.access.trust.keys import KeyPair, wireguard_public
+from gary.core.io import data_requests
 from gary.migration.stored_state import migration_writes
 from gary.network import base as network
 from gary.network.memory import MemoryNetwork
@@ -26,7 +28,7 @@ from simulations.host import Host
 from tests.gary.state.recorded import HERE
 
 _MODULES = {
-    "gary": (spec, storage, runtime, memory, network, snapshots, host_data),
+    "gary": (spec, storage, runtime, memory, network, snapshots, host_data, data_requests),
     "simulations": (backup_repositories, fences, files, host_content, host_data),
 }
 """Where the recorded classes are today. The first module with a name counts."""
@@ -101,7 +103,10 @@ def _decoded(value: Any) -> Any:
             kind = _class_named(name)
             if issubclass(kind, Enum):
                 return kind[content]
-            return kind(**{key: _decoded(each) for key, each in content.items()})
+            given = {key: _decoded(each) for key, each in content.items()}
+            if kind.__module__.startswith("gary.spec."):  # The engine's note of a container, whose fields may be gone.
+                given = {field.name: given[field.name] for field in fields(kind) if field.name in given}
+            return kind(**given)
     return value
 
 

@@ -6,17 +6,14 @@ commit's code. Each recipe forms a cluster of one release. Its hosts are saved w
 
 from __future__ import annotations
 
-import json
-import lzma
 import sys
-from collections import Counter
 from collections.abc import Callable, Iterator
-from dataclasses import MISSING, fields, is_dataclass, replace
-from enum import Enum
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
 
+from saving import recording_of, write
 from simulations.releases.release import format_of
 
 from gary.runtime.memory import Behaviour
@@ -24,7 +21,7 @@ from gary.spec import Constraint, Mount, MountType, Partition, RestartCondition,
 from simulations.cluster import Cluster
 from simulations.content.placeholders import with_files
 from simulations.faults.replication import OFTEN
-from simulations.host import WALL_S, Host
+from simulations.host import WALL_S
 from tests.simulations.backups.test_backups import SETTINGS
 from tests.simulations.images.test_content import ONE
 from tests.simulations.replicated import VOLUME, database
@@ -163,58 +160,9 @@ def recipes() -> Iterator[tuple[str, str, Callable[[str], Cluster]]]:
     yield "0.16.0", "database", lambda release: deploy(formed(release, 1), Spec("shop", (DB,)))
 
 
-def encoded(value: Any) -> Any:
-    """Return ``value`` as JSON. All but a scalar becomes ``[type, content]``. Default fields are left out."""
-    kind = type(value)
-    name = f"{kind.__module__.partition('.')[0]}.{kind.__name__}"
-    if isinstance(value, Enum):
-        return [name, value.name]
-    if is_dataclass(value):
-        given = {each.name: getattr(value, each.name) for each in fields(value) if each.init}
-        defaults = {f.name: f.default if f.default_factory is MISSING else f.default_factory() for f in fields(value)}
-        return [name, {key: encoded(each) for key, each in given.items() if each != defaults[key]}]
-    if hasattr(value, "_asdict"):
-        return [name, {key: encoded(each) for key, each in value._asdict().items()}]
-    if kind in (dict, Counter):
-        return [kind.__name__, [[encoded(key), encoded(each)] for key, each in value.items()]]
-    if kind in (list, tuple, set, frozenset):
-        items = [*map(encoded, value)]
-        return [kind.__name__, items if kind in (list, tuple) else sorted(items, key=str)]
-    if kind is bytes:
-        return ["bytes", value.hex()]
-    assert value is None or kind in (bool, int, float, str), kind
-    return value
-
-
-def saved(host: Host) -> dict[str, Any]:
-    for tickets in (host.content_store.permits, host.data.offers, host.data.snapshot_offers):
-        tickets.clear()  # They have ended with the agent.
-    kept = ("life", "boots", "wall_skew_s", "public_key", "content_store", "files", "data", "fences")
-    return {
-        "fields": {name: getattr(host, name) for name in kept},
-        "stored": host.storage.load(),
-        "engine": {name: vars(host.engine)[name] for name in ("_records", "_behaviours", "_created")},
-        "network": host.private_network and host.private_network.applied,
-    }
-
-
 def main(directory: str) -> None:
     for release, name, recipe in recipes():
-        cluster = recipe(release)
-        formats = {each.state.name: each.state.format for h in cluster.hosts for each in h.agent.deployments.values()}
-        for host in cluster.hosts:
-            cluster.stop(host)
-        recording = {
-            "now": cluster.clock.now,
-            "formats": formats,
-            "operator": bytes(cluster.operator_key._signing),
-            "hosts": [*map(saved, cluster.hosts)],
-            "repositories": cluster.transfer_service.backups.repositories,
-        }
-        file = Path(directory, release, "simulated", f"{name}.json.xz")
-        file.parent.mkdir(parents=True, exist_ok=True)
-        file.write_bytes(lzma.compress(json.dumps(encoded(recording)).encode()))
-        print(file, formats)
+        write(recording_of(recipe(release)), Path(directory, release, "simulated", f"{name}.json.xz"))
 
 
 if __name__ == "__main__":
