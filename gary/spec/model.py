@@ -500,13 +500,13 @@ class Service(Derivable):
     routing_labels: tuple[str, ...] = ()
     include_data: tuple[str, ...] = ()
     exclude_data: tuple[str, ...] = ()
-    code: tuple[str, ...] = ()
     timeout_s: float = 0.0
     floating_addresses: tuple[str, ...] = ()
     address_claim: str = ""
     group: str = ""
     is_confined: bool = False
     approved_volumes: tuple[str, ...] = ()
+    code: tuple[str, ...] = ()
     is_isolated: bool = False
     stopped: Stopped | None = None
     restart_mark: str = ""
