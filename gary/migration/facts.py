@@ -7,13 +7,15 @@ from typing import Any, Final
 
 from gary.core.deployments.documents.document_entries import SPECS, Place
 from gary.core.deployments.documents.fact_values import pack, unpack
-from gary.migration import promise_marks, service_labels
+from gary.migration import access, promise_marks, service_labels
 from gary.migration.specs import migrated_spec
 from gary.spec import encode
 
 STEPS: Final[Mapping[str, tuple[Callable[[str, Any], Any], ...]]] = {
     "promises": (promise_marks.marks_to_fields,),
     "adjustments": (service_labels.adjustment,),
+    "guests": (access.endpoint,),
+    "operators": (access.grant,),
 }
 """For each kind of fact, the functions that take its key and its unpacked value, and return the next value."""
 

@@ -174,6 +174,8 @@ class PrivateNetwork:
     - ``hosts``: each container's address and canonical name, for reverse DNS. That name is also in ``names``.
     - ``is_isolated``: an internal network whose containers cannot connect to their host either.
     - ``containers``: the addresses of the containers on all hosts that have a ``Standing``.
+    - ``enclosures``: groups of container addresses on all hosts. A group exchanges traffic only with itself, with the
+      ``proxies``, with the routers and with its own host. ``apply`` must fail if it cannot enforce that.
     """
 
     id: str
@@ -187,6 +189,12 @@ class PrivateNetwork:
     hosts: tuple[tuple[str, str], ...] = ()
     is_isolated: bool = False
     containers: tuple[tuple[str, Standing], ...] = ()
+    enclosures: tuple[tuple[str, ...], ...] = ()
+    proxies: tuple[str, ...] = ()
+
+    @property
+    def enclosed(self) -> set[str]:
+        return {address for group in self.enclosures for address in group}
 
 
 @dataclass(frozen=True, slots=True)

@@ -99,6 +99,7 @@ def _addresses(network: PrivateNetwork) -> Iterator[str]:
         yield client.address
     for address, _ in (*network.hosts, *network.containers):
         yield address
+    yield from (*network.enclosed, *network.proxies)
 
 
 def _check_peer(peer: Peer) -> None:

@@ -61,6 +61,7 @@ from gary.network.tunnel.wireguard import Tunnel, host_links
 _log = logging.getLogger(__name__)
 
 _REQUIRED_CAPABILITIES: Final = 1 << 12 | 1 << 21  # CAP_NET_ADMIN, and CAP_SYS_ADMIN to enter a namespace
+_NO_ENCLOSURES: Final = "cannot isolate previews: the kernel needs nftables' bridge family (CONFIG_NF_TABLES_BRIDGE)"
 _FAILING_S: Final = 4.0
 """A setup that still fails after this long is a fault of the host."""
 _QUIET_S: Final = 570.0
@@ -156,6 +157,8 @@ class LinuxNetwork:
                 failures += await self._set_up()
             else:
                 await self._take_down()
+            if self._detour.failures and any(map(_encloses_client, self._plan.valid.networks)):
+                raise NetworkFailed("; ".join(map(str, [_NO_ENCLOSURES, *failures])))
         if failures:
             taken = [port for each in failures for port in each.taken_ports]
             raise NetworkFailed("; ".join(map(str, failures)), taken_ports=taken)
@@ -408,6 +411,10 @@ class LinuxNetwork:
         if self._namespace.identity:
             await self._namespace.ip([f"link delete dev {name}" for name in sorted((await self._list_devices()).links)])
             await self._namespace.remove()
+
+
+def _encloses_client(network: PrivateNetwork) -> bool:
+    return not network.enclosed.isdisjoint(client.address for client in network.clients)
 
 
 def _may_change_networks() -> bool:

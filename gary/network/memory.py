@@ -196,6 +196,8 @@ class MemoryNetwork:
             return None
         for _ in range(3):
             local = next((each for each in host.applied.networks if each.id == network.id), None)
+            if local is not None and local.enclosures and host._separates(local, source, target):
+                return None
             if local is not None and _holds(local, target):
                 return host
             peer = next((peer for peer in host.applied.peers if not peer.is_lost and _holds(peer, target)), None)
@@ -208,6 +210,11 @@ class MemoryNetwork:
                 return None
             host = following
         return None
+
+    def _separates(self, network: PrivateNetwork, *ends: str) -> bool:
+        subnets = (*network.subnets, *(subnet for peer in self.applied.peers for subnet in peer.subnets))
+        others = set(ends) - {*network.proxies, *map(router_of, subnets)}
+        return any(not others.isdisjoint(group) and not others.issubset(group) for group in network.enclosures)
 
     def knows(self, other: MemoryNetwork, address: str) -> bool:
         """Whether this host routes ``address`` to the host ``other``."""

@@ -367,7 +367,7 @@ class Deployment:
             draft = self.document.draft()
             for (instance, key), grant in state.grants.items():
                 if key in banned and grant.is_granted:
-                    draft.revoke(instance, key, grant.role)
+                    draft.revoke(instance, key, grant.role, is_creator=grant.is_creator)
             self.sync.write(draft, now)
 
     def evaluate(self, now: float, *, in_full: bool = True) -> None:

@@ -11,6 +11,7 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.host_networks import clients, private_networks
 from gary.core.deployments.networks.network_shares import Shared, Shares, shares_of
+from gary.core.deployments.networks.preview_isolation import with_previews_enclosed
 from gary.core.deployments.networks.range_set import RangeSet
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.nodes.cluster import Cluster
@@ -54,7 +55,8 @@ class NetworkPart:
     @cached_property
     def networks(self) -> tuple[PrivateNetwork, ...]:
         """The deployment's networks, with only its own containers as clients."""
-        return private_networks(self.state, self.view, self._id, self.clients)
+        own = private_networks(self.state, self.view, self._id, self.clients)
+        return tuple(with_previews_enclosed(self.state, each) for each in own)
 
     @cached_property
     def served_ports(self) -> set[tuple[str, int | None]]:

@@ -23,7 +23,6 @@ from gary.core.nodes.cluster import Cluster
 from gary.core.storage.enrolment import Enrolment
 from gary.model.identity import DeploymentId, NodeId, Slot
 from gary.spec import DEFAULT_NETWORK, Network
-from gary.spec.name_clashes import qualified_name
 
 ASK_AGAIN_S = 1.0
 ASKED_MAX = 3
@@ -121,7 +120,7 @@ class SharedNetworks:
         state = deployment.network_state
         slots = deployment.local_slots.slots_here(state)
         found = self._applications[deployment.id] = [
-            (self._enrolment.id_of(network.external_name), network.key, _qualified(guest) if state.creator else guest)
+            (self._enrolment.id_of(network.external_name), network.key, replace(guest, is_preview=bool(state.creator)))
             for network, guest in guests(deployment.id, state, deployment.view(), slots)
         ]
         return found
@@ -181,8 +180,3 @@ def request_access(here: NodeId, cluster: Cluster, outbox: Outbox, id: Deploymen
     first = turn * ASKED_MAX % max(1, len(holders))
     for node in (holders[first:] + holders[:first])[:ASKED_MAX]:
         outbox.send(node, OrphanQuery(id, (), (proof_of_instance(instance, here, node),)))
-
-
-def _qualified(guest: SharedEndpoint) -> SharedEndpoint:
-    """Other applications know a preview only by names that contain its own, so it gets no request for ``web``."""
-    return replace(guest, service=qualified_name(guest.application, guest.service), aliases=())

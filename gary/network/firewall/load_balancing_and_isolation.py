@@ -6,14 +6,14 @@ The rules are replaced atomically, so no packet sees a partial rule set. Open co
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import product
 from typing import Final
 
-from gary.network.base import Ingress, PrivateNetwork, Wanted, router_of
+from gary.network.base import Ingress, PrivateNetwork, Wanted, gateway_of, router_of
 from gary.network.connections.conntrack import ENDED_RULES
 from gary.network.devices import DETOUR_MARK, HOST_VETH, ingress_source, router_veth
-from gary.network.ip_ranges import merged, number_of, numbers_in
+from gary.network.ip_ranges import is_within, merged, number_of, numbers_in
 
 DNS_PORT: Final = 53
 _DETOURED: Final = 1
@@ -179,7 +179,24 @@ def _forward_rules(wanted: Wanted, idle: Sequence[str]) -> list[str]:
         f"ether saddr != {DETOUR_MARK} ct direction original ct status & (dnat | snat | confirmed) == dnat | confirmed "
         f"ip saddr . ip daddr {_local_pairs(wanted.networks)} drop"
     )
-    return [ENDED_RULES, *unmarking, *clamping, replies, cross_network, *refusals, unassigned, waiting, "accept"]
+    separations = [cross_network, *_enclosure_rules(wanted)]
+    return [ENDED_RULES, *unmarking, *clamping, replies, *separations, *refusals, unassigned, waiting, "accept"]
+
+
+def _enclosure_rules(wanted: Wanted) -> Iterator[str]:
+    """The forward hook sees the containers' own addresses: after DNAT, and before SNAT.
+
+    They list what is allowed, because a container on another host may be newer than this host's knowledge.
+    """
+    for network in (each for each in wanted.networks if each.enclosures):
+        remote = (subnet for peer in wanted.peers for subnet in peer.subnets if is_within(subnet, network.addresses))
+        routers = map(router_of, (*network.subnets, *remote))
+        allowed = _set(merged([*network.proxies, *routers, gateway_of(network.subnets[0])]))
+        own = _set(f"{src} . {dst}" for group in network.enclosures for src, dst in product(merged(group), repeat=2))
+        for near, far in (("saddr", "daddr"), ("daddr", "saddr")):
+            match = f"ip {near} {_set(merged(network.enclosed))} ip {far} != {allowed} ip saddr . ip daddr != {own}"
+            yield f"{match} reject with tcp reset"
+            yield f"{match} reject"
 
 
 def _postrouting_rules(networks: Sequence[PrivateNetwork]) -> list[str]:

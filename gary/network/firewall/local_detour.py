@@ -6,6 +6,9 @@ traffic, so all unicast IPv4 between the containers takes the detour.
 
 The same rules mark the frames for the router. Without that mark, as after a flush of the host's firewall, the router
 replaces the client's address with its own, and so gets the replies of new connections anyway.
+
+The router filters the traffic of ``enclosures``. What would avoid the detour is dropped here: their broadcasts, and
+packets with a source address from another network.
 """
 
 from __future__ import annotations
@@ -34,6 +37,7 @@ ip saddr . ip daddr {{ {pairs} }} notrack ether daddr set {router}
     chain passing {{
         # The host's own frames do not pass this hook, and replies to them take no detour.
         type filter hook forward priority filter; policy accept;
+        {enclosing}
         ether daddr {router} ip saddr {{ {own} }} ether saddr set {mark}
     }}
 }}
@@ -58,7 +62,16 @@ def detour_rules(own: Sequence[PrivateNetwork], local: Sequence[PrivateNetwork],
         own=", ".join(_merged(own)),
         router=mac_address(settings.port),
         mark=DETOUR_MARK,
+        enclosing="; ".join(rule for network in local if network.enclosures for rule in _enclosure_rules(network)),
     )
+
+
+def _enclosure_rules(network: PrivateNetwork) -> list[str]:
+    direct, addresses = f"ether daddr {_NO_ROUTER} ether saddr {_NO_ROUTER}", network.addresses
+    return [
+        f"{direct} ip saddr {{ {', '.join(merged(network.enclosed))} }} drop",
+        f"{direct} ip daddr {addresses} ip saddr != {addresses} drop",
+    ]
 
 
 def _merged(networks: Sequence[PrivateNetwork]) -> list[str]:
@@ -66,7 +79,7 @@ def _merged(networks: Sequence[PrivateNetwork]) -> list[str]:
 
 
 class Detour:
-    """Loads the rules. The networks work without them, so a failure is only a warning, and is logged once."""
+    """Loads the rules. Only ``enclosures`` need them, so a failure is a warning, and is logged once."""
 
     def __init__(self, host: FirewallTables) -> None:
         self._host = host

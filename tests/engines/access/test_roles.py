@@ -6,6 +6,7 @@ import contextlib
 import json
 import re
 import subprocess
+import sys
 import tempfile
 from dataclasses import dataclass
 from pathlib import Path
@@ -15,7 +16,7 @@ import pytest
 from tests.engines.access.test_ssh import PATIENCE_S, Scene
 from tests.engines.engines import IMAGE
 from tests.engines.namespaces import address
-from tests.engines.networked import anywhere
+from tests.engines.networked import Inside, answering, anywhere, reaches, service
 from tests.engines.releases import PRESENT
 from tests.engines.sshd import GUEST, ssh_user
 
@@ -186,3 +187,49 @@ def test_a_job_creates_and_removes_a_preview_as_the_guide_says(scene, job):
     assert "removed shop-pr-12 and the listed data" in done.stdout, done
     assert not any("shop-pr" in host.docker("volume", "ls") for host in (scene.first, scene.second))
     assert scene.gary("remove", "shop", "--volumes", "--yes", **variables).exit_code == 5
+
+
+BROADCAST = """
+import ctypes, os, socket, sys
+def made_in(namespace):
+    assert ctypes.CDLL(None).setns(os.open(namespace, os.O_RDONLY), 0) == 0
+    return socket.socket(type=socket.SOCK_DGRAM)
+receiver, *senders = map(made_in, sys.argv[2:])
+receiver.bind(("", 5353))
+receiver.settimeout(10)
+for number, sender in enumerate(senders):
+    sender.setsockopt(socket.SOL_SOCKET, socket.SO_BROADCAST, 1)
+    sender.sendto(b"%d" % number, (sys.argv[1], 5353))
+print(receiver.recv(8).decode())
+"""
+"""Prints the index of the first sender whose broadcast arrives. Takes the address and the network namespaces."""
+
+
+def test_in_the_proxys_network_a_preview_exchanges_traffic_only_with_the_proxy_and_itself(scene, job):
+    """Each application has a service on each host. The previous test has granted the pattern."""
+    cluster, hosts, directory = scene.cluster, {"one": scene.first, "two": scene.second}, scene.home / "preview"
+
+    def file(name, prefix):
+        services = {prefix + each: service(host, *answering("echo ok")) for each, host in hosts.items()}
+        return {"name": name, "services": services, "networks": {"default": {"name": "proxy"}}}
+
+    production = file("site", "web")
+    production["services"]["gate"] = production["services"]["webone"] | {"x-gary": {"docker_socket": "cluster"}}
+    scene.succeeds("-H", ADMIN, "deploy", str(cluster.write(production)))
+    variables = {"GARY_HOST": JOB, "GARY_OPERATOR_KEY": str(directory / "previews.key")}
+    scene.succeeds("deploy", str(cluster.write(file("shop-pr-13", "pr"))), **variables)
+    sites = {f"site_web{each}": Inside(host, f"web{each}/1") for each, host in hosts.items()}
+    previews = {f"shop-pr-13_pr{each}": Inside(host, f"pr{each}/1") for each, host in hosts.items()}
+    proxy, everyone = Inside(scene.first, "gate/1"), sites | previews
+    targets = {address: name for name, each in everyone.items() for address in (name, each.address)}
+    for target in targets:  # A name leads to the virtual address.
+        reaches(cluster, proxy, target, "ok")
+    for name, asker in everyone.items():
+        reaches(cluster, asker, "site_gate", "ok")
+        script = f"for to in {' '.join(targets)}; do [ -z $(timeout 5 nc $to 80 </dev/null) ] || echo $to; done"
+        expected = [address for address, target in targets.items() if (target in sites) == (name in sites)]
+        assert asker.run("sh", "-c", script).split() == expected, name
+
+    namespaces = [str(each.network) for each in (sites["site_webone"], previews["shop-pr-13_prone"], proxy)]
+    command = [sys.executable, "-c", BROADCAST, str(proxy.range.broadcast_address), *namespaces]
+    assert subprocess.check_output(command, text=True) == "1\n"

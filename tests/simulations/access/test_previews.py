@@ -21,7 +21,7 @@ from tests.simulations.access.test_confinement import BACKUP, PROXY, TOKEN, volu
 from tests.simulations.access.test_roles import KEY, THIRD
 from tests.simulations.deploy.test_from_compose import composed
 from tests.simulations.images.test_content import ONE
-from tests.simulations.networks.test_proxies import edge
+from tests.simulations.networks.test_proxies import Proxy, edge
 from tests.simulations.simulated_cli import run_gary
 from tests.simulations.support import cluster_of, is_whole, planted, settled
 from tests.simulations.traffic import Traffic
@@ -42,8 +42,8 @@ def site(name="shop-pr-1", domain="pr-1.preview.example.com", **service):
 class Scene:
     """Production is ``shop`` behind a proxy, with a secret. ``KEY`` has the pattern."""
 
-    def __init__(self):
-        self.cluster = cluster = cluster_of(3, 1, has_private_networks=True)
+    def __init__(self, cluster=None):
+        self.cluster = cluster = cluster or cluster_of(3, 1, has_private_networks=True)
         self.first, self.traffic = cluster.hosts[0], Traffic(cluster)
         cluster.watch(self.traffic)
         for host in cluster.hosts:
@@ -288,6 +288,41 @@ def test_no_plain_name_in_a_shared_network_leads_to_a_preview():
         assert proxy.reaches(name) == shop.addresses, name
     assert proxy.reaches("api") == set()
     assert proxy.reaches("shop-pr-1_web") == preview.reaches("web") == preview.reaches("api") == preview.addresses
+
+
+def _containers(scene, *names):
+    found = {each.container.labels.deployment: each for each in scene.traffic.running("web/1")}
+    return [found[scene.first.agent.here.enrolment.id_of(name)] for name in names]
+
+
+def test_in_the_proxys_network_a_preview_reaches_only_the_proxy_and_itself():
+    scene = Scene()
+    first = site()
+    scene.deploy(
+        replace(first, services=(replace(first.services[0], name="api", labels=(), mounts=()), *first.services))
+    )
+    scene.deploy(site("shop-pr-2", "pr-2.preview.example.com"))
+    # A grant for the preview itself does not make it an ordinary application.
+    credential = scene.client().credential("shop-pr-1")
+    scene.cluster.answer(scene.first, "grant_role", {"app": "shop-pr-1", "operator": credential, "role": "view"})
+    scene.cluster.run(3.0)
+    ends = dict(zip(names := ("shop", "shop-pr-1", "shop-pr-2"), _containers(scene, *names), strict=True))
+    (proxy,) = (each for each in scene.traffic.running() if each.request.service.docker_socket)
+    for name, target in ends.items():
+        for address in (f"{name}_web", f"tasks.{name}_web"):
+            assert {each for each, end in ends.items() if end.reaches(address)} == {name}, address
+            assert proxy.reaches(address) == target.addresses
+    assert ends["shop-pr-1"].reaches("api") == scene.traffic.one("api/1").addresses
+
+
+def test_the_proxy_gets_no_preview_with_the_domain_of_another_application():
+    proxy = Proxy()
+    scene = Scene(proxy.cluster)
+    scene.deploy(site())
+    proxy.deploy()
+    assert {each.application for each in proxy.webs()} == {"shop", "shop-pr-1"}
+    proxy.deploy(site("wiki", labels=(("traefik.http.routers.wiki.rule", "Host(`pr-1.preview.example.com`)"),)))
+    assert {each.application for each in proxy.webs()} == {"shop", "wiki"}
 
 
 def test_a_key_uploads_the_image_of_a_new_preview():

@@ -62,12 +62,14 @@ async def grant(here: CommandedNode, command: Command, deployment: Deployment) -
         _check_not_banned(here, key)
         _check_grant_limits(deployment, key)
         for instance in sorted({*instances, state.effective.instance}):
-            draft.grant(instance, key, credential.watchword, role, expires_s)
+            is_creator = (earlier := state.grants.get((instance, key))) is not None and earlier.is_creator
+            draft.grant(instance, key, credential.watchword, role, expires_s, is_creator=is_creator)
         answer |= {"role": str(role), "expires_at": expires_s or None}
     else:
         _check_can_revoke(command, deployment, key)
         for instance in sorted(instances):
-            draft.revoke(instance, key, state.grants[instance, key].role)
+            ended = state.grants[instance, key]
+            draft.revoke(instance, key, ended.role, is_creator=ended.is_creator)
     command.responder.has_acted, saved = True, Future[float]()
     change = deployment.write(draft, now, saved.set)
     message = f"granted the key {key.hex()} the role {role}" if is_granted else f"revoked the key {key.hex()}"

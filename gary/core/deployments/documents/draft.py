@@ -74,7 +74,7 @@ from gary.core.deployments.documents.fact_values import (
     promise_details,
     role_in,
 )
-from gary.core.deployments.documents.members import CREATOR, Grant, MemberRole
+from gary.core.deployments.documents.members import Grant, MemberRole
 from gary.core.deployments.documents.promises import Promise
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.drills.drill_records import DrillRecord, encode_drill
@@ -375,11 +375,10 @@ class Draft:
     def connect(self, endpoint: SharedEndpoint) -> None:
         """Record that a container on this node uses this shared network, or an application uses this secret."""
         assert endpoint.node == self._node
+        routing = None if endpoint.routing is None else encode_routing(endpoint.routing)
         fields = [endpoint.service, list(endpoint.aliases), endpoint.is_healthy, endpoint.has_virtual, self._breaks]
-        if endpoint.application:
-            fields += [endpoint.application, endpoint.host_name, endpoint.boot_epoch]
-        if endpoint.routing is not None:
-            fields += [endpoint.is_proxy, encode_routing(endpoint.routing)]
+        fields += [endpoint.application, endpoint.host_name, endpoint.boot_epoch]
+        fields += [endpoint.is_proxy, routing, endpoint.is_preview]
         self._writes[GUESTS, f"{endpoint.node}/{endpoint.slot}"] = pack(fields)
 
     def disconnect(self, slot: Slot) -> None:
@@ -404,25 +403,28 @@ class Draft:
         self._writes[RELEASES, f"{self._node}/{slot}"] = pack(False)
 
     def grant(
-        self, instance: str, key: bytes, watchword: bytes, role: roles.Role = roles.Role.ADMIN, expires_s: int = 0
+        self,
+        instance: str,
+        key: bytes,
+        watchword: bytes,
+        role: roles.Role = roles.Role.ADMIN,
+        expires_s: int = 0,
+        *,
+        is_creator: bool = False,
     ) -> None:
-        """Give the operator with public key ``key`` a role for the instance. It verifies members with ``watchword``.
-
-        A limited grant begins like a revocation, which is all that Gary 0.14 reads of it.
-        """
-        is_limited = Grant(True, self._node, watchword, role, expires_s).is_limited
-        fields = (
-            [False, self._node, b"", [watchword, role.value, expires_s]]
-            if is_limited
-            else [True, self._node, watchword]
-        )
-        self._writes[OPERATORS, f"{instance}/{key.hex()}"] = pack(fields)
+        """Give the operator with public key ``key`` a role for the instance. It verifies members with ``watchword``."""
+        self._write_grant(instance, key, Grant(True, self._node, watchword, role, expires_s, is_creator))
 
     def name_creator(self, instance: str, key: bytes) -> None:
-        """Record that ``key`` has created the instance as a preview. To Gary 0.17, that is a revocation."""
-        self._writes[OPERATORS, f"{instance}/{key.hex()}"] = pack([False, self._node, b"", roles.Role.DEPLOY, CREATOR])
+        """Record that ``key`` has created the instance as a preview."""
+        self._write_grant(instance, key, Grant(False, self._node, b"", roles.Role.DEPLOY, is_creator=True))
 
-    def revoke(self, instance: str, key: bytes, role: roles.Role = roles.Role.ADMIN) -> None:
+    def revoke(
+        self, instance: str, key: bytes, role: roles.Role = roles.Role.ADMIN, *, is_creator: bool = False
+    ) -> None:
         """``role`` is the one that the key had. What the key has written outlasts its access."""
-        former = [] if role is roles.Role.ADMIN else [role.value]
-        self._writes[OPERATORS, f"{instance}/{key.hex()}"] = pack([False, self._node, b"", *former])
+        self._write_grant(instance, key, Grant(False, self._node, b"", role, is_creator=is_creator))
+
+    def _write_grant(self, instance: str, key: bytes, grant: Grant) -> None:
+        fields = [grant.is_granted, grant.by, grant.watchword, grant.role.value, grant.expires_s, grant.is_creator]
+        self._writes[OPERATORS, f"{instance}/{key.hex()}"] = pack(fields)

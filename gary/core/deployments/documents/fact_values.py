@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from typing import Any
 
@@ -19,7 +18,7 @@ from gary.core.deployments.documents.document_entries import (
     Place,
     decode_number,
 )
-from gary.core.deployments.documents.members import CREATOR, DocumentMember, Grant, MemberRole
+from gary.core.deployments.documents.members import DocumentMember, Grant, MemberRole
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.networks.addresses import (
     MEMBER_SUBNETS,
@@ -319,22 +318,16 @@ def read_shared_endpoints(key: str, raw: bytes) -> tuple[SharedEndpoint, ...]:
     node, _, slot = key.partition("/")
     if raw == DELETED_ENDPOINT:
         return ()
-    service, aliases, is_healthy, has_virtual, *further = unpack(raw)
+    service, aliases, is_healthy, has_virtual, _breaks, application, host_name, boot_epoch, *more = unpack(raw)
+    is_proxy, routing, is_preview, *_ = more
+    if not all(
+        name == "" or pattern.fullmatch(name) for name, pattern in ((application, NAME), (host_name, HOST_NAME))
+    ):
+        raise ValueError("invalid application name or hostname")
     names = (_network_name(service), tuple(_network_name(alias) for alias in aliases))
-    application, host_name, epoch, is_proxy, routing = [*further[1:], *[""] * 5][:5]  # After the ``breaks`` counter.
-    later = (_name_or_empty(application, NAME), _name_or_empty(host_name, HOST_NAME).lower())
-    boot_epoch = epoch if isinstance(epoch, int) else 0
-    flags, for_proxies = (is_healthy is True, has_virtual is True), (is_proxy is True, decode_routing(routing))
-    return (SharedEndpoint(_node(node), _slot(slot), *names, *flags, *later, boot_epoch, *for_proxies),)
-
-
-def _name_or_empty(value: object, pattern: re.Pattern[str]) -> str:
-    """Return ``value`` if it is a valid name, or else an empty string.
-
-    Older nodes ignore this field. If an invalid value made the entry unreadable, members would disagree about the
-    entry.
-    """
-    return value if isinstance(value, str) and pattern.fullmatch(value) else ""
+    container = (is_healthy is True, has_virtual is True, application, host_name.lower(), _count(boot_epoch))
+    for_proxies = (is_proxy is True, decode_routing(routing), is_preview is True)
+    return (SharedEndpoint(_node(node), _slot(slot), *names, *container, *for_proxies),)
 
 
 def _network_name(value: object) -> str:
@@ -367,13 +360,9 @@ def read_release(key: str, raw: bytes) -> tuple[NodeId, Slot, bool]:
 
 def read_grant(key: str, raw: bytes) -> tuple[tuple[str, bytes], Grant]:
     instance, _, operator = key.partition("/")
-    is_granted, by, watchword, *more = unpack(raw)
-    role, expires_s = roles.Role.ADMIN, 0
-    match more:
-        case [[limited_watchword, int(number), int(expires_s)], *_] if is_granted is False and number in [*roles.Role]:
-            is_granted, watchword, role = True, limited_watchword, roles.Role(number)
-        case [int(number), *_] if is_granted is False and number in [*roles.Role]:
-            role = roles.Role(number)
+    is_granted, by, watchword, role, expires_s, is_creator, *_ = unpack(raw)
+    if role not in [*roles.Role]:
+        is_granted, watchword, role = False, b"", roles.Role.ADMIN  # A role that this version lacks gives nothing.
     public = bytes.fromhex(operator)
     if not instance or len(public) != KEY_SIZE_BYTES or public.hex() != operator:
         raise ValueError("invalid operator entry: expected an instance id and a public key in hex")
@@ -381,7 +370,8 @@ def read_grant(key: str, raw: bytes) -> tuple[tuple[str, bytes], Grant]:
         VERIFICATION_SECRET_SIZE_BYTES if is_granted is True else 0
     ):
         raise ValueError("invalid operator verification secret: wrong type or length")
-    return (instance, public), Grant(is_granted is True, _node(by), watchword, role, expires_s, more[1:2] == [CREATOR])
+    terms = roles.Role(role), _count(expires_s), is_creator is True
+    return (instance, public), Grant(is_granted is True, _node(by), watchword, *terms)
 
 
 def _node(value: object) -> NodeId:

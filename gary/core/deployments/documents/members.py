@@ -23,7 +23,6 @@ class MemberRole(StrEnum):
 
 
 GONE = (MemberRole.LEFT, MemberRole.FORGOTTEN)
-CREATOR = "creator"
 
 
 @dataclass(frozen=True, slots=True)

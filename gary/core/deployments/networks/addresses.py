@@ -133,8 +133,9 @@ class SharedEndpoint:
 
     ``slot``: see ``shared_slot``. ``service`` and ``aliases``: its DNS names. ``has_virtual``: the service name
     resolves to a stable virtual IP address. ``application``: its application's name. ``host_name``: its hostname,
-    unless that is one of the aliases. ``boot_epoch``: that of its promise. Nodes with Gary 0.2 do not record these
-    three. ``is_proxy``: it has a cluster socket. ``routing``: recorded since 0.14, once the network has a proxy.
+    unless that is one of the aliases. ``boot_epoch``: that of its promise. ``is_proxy``: it has a cluster socket.
+    ``routing``: recorded once the network has a proxy. ``is_preview``: its application is a preview, so others know it
+    only by names that contain the application's.
     """
 
     node: NodeId
@@ -148,6 +149,7 @@ class SharedEndpoint:
     boot_epoch: int = 0
     is_proxy: bool = False
     routing: Routing | None = None
+    is_preview: bool = False
 
     @property
     def application_id(self) -> str:

@@ -8,7 +8,8 @@ For the service ``web`` of the application ``shop``:
   a hostname                    that container, healthy or not
 
 As in Docker, a name may be followed by the network's domain: ``web.shop_default``. If names conflict, a service name
-wins, then a name that includes the application, then an alias, then a hostname.
+wins, then a name that includes the application, then an alias, then a hostname. To other applications, a preview
+has only its hostnames and names such as ``shop-pr-1_web``.
 """
 
 from __future__ import annotations
@@ -84,9 +85,11 @@ def network_names(services: Iterable[NetworkService], hosts: HostNames, network:
     compose_names: list[tuple[str, str]] = []
     numbered: list[tuple[str, str]] = []
     for connected in services:
-        plain.setdefault(connected.service.name, []).append(connected)
         if connected.application:
             qualified.setdefault(qualified_name(connected.application, connected.service.name), []).append(connected)
+        if connected.is_preview:
+            continue
+        plain.setdefault(connected.service.name, []).append(connected)
         for alias in aliases_of(connected.service, network):
             aliases.setdefault(alias, []).append(connected)
         compose_names += _compose_names(connected)

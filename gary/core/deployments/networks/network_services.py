@@ -55,13 +55,14 @@ def best_addresses(replicas: Sequence[Replica]) -> tuple[str, ...]:
 class NetworkService:
     """A service that is attached to one network, with its replicas. ``virtual``: its virtual IP address, if any.
 
-    ``application`` is empty for a service in a shared network that runs only on nodes with Gary 0.2.
+    ``is_preview``: it belongs to a preview, and this is a shared network.
     """
 
     application: str
     service: Service
     replicas: tuple[Replica, ...]
     virtual: str
+    is_preview: bool = False
 
     @cached_property
     def healthy(self) -> tuple[str, ...]:
@@ -177,9 +178,8 @@ def _shared_services(state: State, view: ClusterView, virtual: Mapping[str, str]
     for key, endpoint in {service_of(endpoint.slot): endpoint for endpoint in state.guests}.items():
         service = _guest_service(endpoint.service, endpoint.aliases, has_virtual=endpoint.has_virtual)
         address = virtual.get(key, "") if endpoint.has_virtual else ""
-        found[key] = NetworkService(
-            applications.get(endpoint.application_id, ""), service, tuple(replicas.get(key, ())), address
-        )
+        application = applications.get(endpoint.application_id, "")
+        found[key] = NetworkService(application, service, tuple(replicas.get(key, ())), address, endpoint.is_preview)
     return found
 
 

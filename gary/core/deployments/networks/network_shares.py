@@ -76,7 +76,7 @@ class SharedNetwork:
     def _names(self) -> Mapping[str, list[str]]:
         """The sorted DNS names in use, by the service name, alias or hostname from which they are derived."""
         found: dict[str, set[str]] = {}
-        for endpoint in self.state.guests:
+        for endpoint in (each for each in self.state.guests if not each.is_preview):
             for alias in (*endpoint.aliases, endpoint.host_name):
                 found.setdefault(alias.lower(), set()).add(alias.lower())
             name = endpoint.service

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.address_keys import slot_at
+from gary.core.deployments.networks.addresses import SharedEndpoint
 from gary.core.deployments.networks.dns_records import domain_of
 from gary.core.deployments.networks.network_services import NetworkService, services_in
 from gary.core.deployments.networks.routing import Routing, routing_of
@@ -114,12 +115,26 @@ def _own(network: ProxyNetwork) -> _Found:
             yield connected, routing_labels(service, service.service_labels), replicas
 
 
+def _without_usurpers(state: State, guests: list[SharedEndpoint]) -> list[SharedEndpoint]:
+    """Leave out a preview's services with another application's domain, which a partition can hide from a deploy."""
+
+    def domains(guest: SharedEndpoint) -> set[str]:
+        return domains_in(guest.routing.labels + guest.routing.service_labels) if guest.routing else set()
+
+    if not any(guest.is_preview for guest in guests):
+        return guests
+    others = (guest for guest in guests if not guest.is_preview and not state.is_gone(guest.node))
+    owned = {domain for guest in others for domain in domains(guest)}
+    return [guest for guest in guests if not guest.is_preview or owned.isdisjoint(domains(guest))]
+
+
 def _shared(network: ProxyNetwork) -> _Found:
     state, view = network.state, network.view
     addresses = state.network.allocation.addresses(network.name)
     # The entries of reachable nodes come last, so that theirs are the service labels.
     guests = sorted(state.guests, key=lambda guest: may_run(state, view, guest))
     guests = [guest for guest in guests if guest.application and not is_one_off(slot_at(guest.slot))]
+    guests = _without_usurpers(state, guests)
     labels = {service_of(guest.slot): (guest.routing or Routing()).service_labels for guest in guests}
     at = {addresses.get((guest.node, guest.slot)): guest for guest in guests}
     for key, connected in services_in(state, view, network.name).items():

@@ -60,7 +60,7 @@ def encode_routing(routing: Routing) -> list[object]:
 
 
 def decode_routing(fields: object) -> Routing | None:
-    """Return None for invalid ``fields``. Older nodes ignore them, so they must not make their entry unreadable."""
+    """Return None for absent or invalid ``fields``. The container then keeps its address and its names."""
     match fields:
         case [list(ports), dict(labels), dict(service_labels), bool(is_outdated), *later]:
             return Routing(valid_ports(ports), _labels(labels), _labels(service_labels), is_outdated, _sidecars(later))

@@ -42,7 +42,7 @@ OPERATOR = f"{INSTANCE}/{KEY.hex()}"
 
 
 def grant(by: str = A) -> bytes:
-    packed: bytes = msgpack.packb([True, by, VERIFICATION_SECRET])
+    packed: bytes = msgpack.packb([True, by, VERIFICATION_SECRET, 3, 0, False])
     return packed
 
 
@@ -64,7 +64,7 @@ def grant(by: str = A) -> bytes:
         ("calling", B, b"old", b"new"),
         ("releases", f"{B}/web/1", None, b"new"),
         ("operators", OPERATOR, None, grant()),
-        ("operators", OPERATOR, grant(B), msgpack.packb([False, A, b""])),
+        ("operators", OPERATOR, grant(B), msgpack.packb([False, A, b"", 3, 0, False])),
         ("breaks", A, b"\x01", b"\x02"),
         ("carried", f"{A}/promises/{B}/web/1", None, encode_carried(Fact(0, 7, b"any"))),
         ("meta", "epoch", None, b"\x01"),
@@ -106,9 +106,9 @@ def test_a_node_may_write_its_own_facts(name: str, key: str, before: bytes | Non
         ("operators", f"{INSTANCE}/{KEY.hex().upper()}", None, grant()),
         ("operators", f"{INSTANCE}/{KEY.hex()[2:]}", None, grant()),
         ("operators", f"/{KEY.hex()}", None, grant()),
-        ("operators", OPERATOR, None, msgpack.packb([True, A, b"short"])),
-        ("operators", OPERATOR, None, msgpack.packb([False, A, b"w" * 16])),
-        ("operators", OPERATOR, None, msgpack.packb(["yes", A, b"w" * 16])),
+        ("operators", OPERATOR, None, msgpack.packb([True, A, b"short", 3, 0, False])),
+        ("operators", OPERATOR, None, msgpack.packb([False, A, b"w" * 16, 3, 0, False])),
+        ("operators", OPERATOR, None, msgpack.packb(["yes", A, b"w" * 16, 3, 0, False])),
         ("nonsense", A, None, b""),
     ],
 )

@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 import re
-from dataclasses import replace
 
-import msgpack
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.core.deployments.containers.container_names import container_name
 from gary.core.deployments.containers.exit_records import TerminalStatus
-from gary.core.deployments.documents.document_entries import GUESTS
 from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.networks.addresses import SharedEndpoint
 from gary.core.deployments.networks.per_client_dns import OWN_NAME_ADDRESSES_MAX
@@ -124,14 +121,8 @@ def test_a_default_hostname_is_a_valid_label_and_the_containers_name_where_that_
     assert default_host_name(first) == first or not label.fullmatch(first)
 
 
-@pytest.mark.parametrize("further", [[], [0], [0, 7, None], [0, "Not a name", "no name"]])
-def test_a_shared_endpoint_is_valid_without_a_readable_application_or_hostname(further: list[object]) -> None:
+def test_a_shared_endpoint_is_read_as_it_was_written() -> None:
     (host,) = application([A])
-    endpoint = SharedEndpoint(
-        A, "0123456789abcdef.web/1", "web", application="shop", host_name="shop-web-1-000000-012345"
-    )
+    endpoint = SharedEndpoint(A, "0123456789abcdef.web/1", "web", ("api",), application="shop", is_preview=True)
     write(host.copy, lambda draft: draft.connect(endpoint))
     assert host.state.guests == (endpoint,)
-    older = msgpack.packb(["web", [], False, True, *further])
-    write(host.copy, lambda draft: draft._writes.update({(GUESTS, f"{A}/{endpoint.slot}"): older}))
-    assert host.state.guests == (replace(endpoint, application="", host_name=""),)
