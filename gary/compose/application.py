@@ -41,6 +41,7 @@ from gary.spec import Service, Spec, SpecError, from_json, to_json
 from gary.spec.floating_addresses import address_faults
 from gary.spec.host_data import source_of
 from gary.spec.limits import (
+    MOUNTS_MAX,
     NAME,
     NAME_RULE,
     RESERVED_SERVICES,
@@ -309,7 +310,7 @@ def _services(
         raise InvalidValue(
             tree.place, "the file defines no services", "Add a services section with at least one service"
         )
-    found, builds = [], []
+    found, builds, mounts = [], [], 0
     written = {name: entry for name, entry in table(entries["services"].value).entries.items() if name not in left_out}
     count = sum(not name.startswith("x-") for name in written)
     if count > SERVICES_MAX:
@@ -326,6 +327,9 @@ def _services(
         written_name = renamed.get(name, name)
         service_context = replace(context, lookup=lookups.get(written_name, context.lookup))
         service = read_service(name, entry, service_context)
+        if (mounts := mounts + len(service.mounts)) > MOUNTS_MAX:
+            reason = f"too many mounts: with those of this service, the application has more than {MOUNTS_MAX}"
+            raise InvalidValue(entry.place, reason, "Mount a directory around several paths, or split the application")
         if build := read_build(service, entry, _default_image(app, name, renamed), service_context):
             builds.append(build)
             service = replace(service, image=build.image)

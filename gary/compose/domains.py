@@ -12,6 +12,7 @@ from gary.compose.tree import Entry, Node, entries_under
 from gary.compose.values import integer
 from gary.spec import DEFAULT_NETWORK, Network, RuntimeName, Service
 from gary.spec.domains import PROXY_NETWORK, checked_domain, domain_labels
+from gary.spec.limits import ITEMS_MAX
 
 
 def with_domains(
@@ -38,6 +39,8 @@ def with_domains(
 def _domains(node: Node) -> tuple[str, ...]:
     if not (nodes := one_or_more(node)):
         raise InvalidValue(node.place, "must not be empty")
+    if len(nodes) > ITEMS_MAX:
+        raise InvalidValue(node.place, f"too many domains: {len(nodes)}, the limit is {ITEMS_MAX}", "Use a wildcard")
     return tuple(dict.fromkeys(map(parsed(checked_domain), nodes)))
 
 

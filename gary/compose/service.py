@@ -460,7 +460,9 @@ def _mounts(entries: Entries, service_context: ServiceContext) -> tuple[Mount, .
         service_context.problems.count(node.place, values=1)
         return ignored_problems.read(lambda value: mounted(value, ignored_problems), node, None)
 
-    borrow = partial(volumes_from_mounts, services=service_context.services, read=read_borrowed)
+    borrow = partial(
+        volumes_from_mounts, services=service_context.services, read=read_borrowed, problems=service_context.problems
+    )
     found = {
         mount.target: mount
         for borrowed in _list(entries, "volumes_from", borrow, service_context.problems)

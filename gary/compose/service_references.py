@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 
-from gary.compose.errors import Conflict, InvalidValue
+from gary.compose.errors import Conflict, InvalidValue, Problems
 from gary.compose.readers import text
 from gary.compose.tree import Entry, Items, Node, Table, Text
 from gary.spec.host_data import source_of
 from gary.spec.model import Mount, MountType
 
 Entries = Mapping[str, Entry]
+
+_DEPTH_MAX = 32
 
 
 def with_network_of_service(entries: Entries, services: Entries) -> Entries:
@@ -27,22 +29,44 @@ def with_network_of_service(entries: Entries, services: Entries) -> Entries:
     return {**entries, "network_mode": replace(mode, value=replace(mode.value, text=f"service:{owner}"))}
 
 
-def volumes_from_mounts(node: Node, services: Entries, read: Callable[[Node], Mount | None]) -> tuple[Mount, ...]:
+def volumes_from_mounts(
+    node: Node, services: Entries, read: Callable[[Node], Mount | None], problems: Problems
+) -> tuple[Mount, ...]:
     """Return the mounts that one ``volumes_from`` item refers to.
 
     ``read`` parses a ``volumes`` item. Raises ``InvalidValue``.
     """
-    found = tuple(_borrowed(node, services, read, set()))
+    seen, found = set[str](), list[Mount]()
+
+    def borrow(item: Node, depth: int, *, is_read_only: bool) -> None:
+        name, mode = _lender(item, services, problems)
+        if name in seen:
+            return
+        if depth > _DEPTH_MAX:
+            reason = f"volumes_from is nested more than {_DEPTH_MAX} levels deep"
+            raise InvalidValue(node.place, reason, "Name the service that has the volumes")
+        seen.add(name)
+        is_read_only |= mode == "ro"
+        for inner in _items(services[name], "volumes_from"):
+            borrow(inner, depth + 1, is_read_only=is_read_only)
+        for mount in map(read, _items(services[name], "volumes")):
+            if mount is not None and mount.type is not MountType.TMPFS:
+                found.append(replace(mount, read_only=mount.read_only or is_read_only))
+
+    borrow(node, 1, is_read_only=False)
     if not found or not all(map(source_of, found)):
         reason = "cannot use volumes_from: the service has no volumes, or has anonymous ones, which cannot be shared"
         raise Conflict(node.place, reason, "Mount named volumes in that service")
-    return found
+    return tuple(found)
 
 
-def _borrowed(node: Node, services: Entries, read: Callable[[Node], Mount | None], seen: set[str]) -> Iterator[Mount]:
+def _lender(node: Node, services: Entries, problems: Problems) -> tuple[str, str]:
+    """Return the service and the mode of a ``volumes_from`` item."""
+    problems.count(node.place, values=1)
     written = text(node)
     name, _, mode = written.removeprefix("container:").partition(":")
     if written.startswith("container:"):
+        problems.count(node.place, values=len(services))
         name = _service_of(name, services)
     if name not in services:
         reason = (
@@ -51,15 +75,7 @@ def _borrowed(node: Node, services: Entries, read: Callable[[Node], Mount | None
         raise InvalidValue(node.place, reason, "Declare its volumes with external: true, and mount them")
     if mode not in ("", "ro", "rw"):
         raise InvalidValue(node.place, f"invalid volumes_from mode {mode[:64]!r}: expected ro or rw")
-    if name in seen:
-        return
-    seen.add(name)
-    inherited = [
-        mount for item in _items(services[name], "volumes_from") for mount in _borrowed(item, services, read, seen)
-    ]
-    for mount in (*inherited, *map(read, _items(services[name], "volumes"))):
-        if mount is not None and mount.type is not MountType.TMPFS:
-            yield replace(mount, read_only=mount.read_only or mode == "ro")
+    return name, mode
 
 
 def _service_of(container: str, services: Entries) -> str:

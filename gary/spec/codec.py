@@ -116,6 +116,8 @@ def from_json(value: object) -> Spec:
         raise SpecError(
             "networks", f"too many networks: {len(networks)}, the limit per application is {limits.NETWORKS_MAX}"
         )
+    if (mounts := sum(len(service.mounts) for service in spec.services)) > limits.MOUNTS_MAX:
+        raise SpecError("services", f"too many mounts: {mounts}, the limit per application is {limits.MOUNTS_MAX}")
     if spec.restore is not None and not (spec.backup or spec.restore.source):
         raise SpecError("restore", "a restore needs backup settings")
     for fault in (*network_faults(spec), *replication_faults(spec), *schedule_faults(spec), *address_faults(spec)):

@@ -65,9 +65,10 @@ def _routers(prefix: str, domains: Sequence[str], priority: int = 0) -> Iterator
     ``example.com`` joins ``*.example.com``, because separate challenges would overwrite each other's DNS record. A
     longer wildcard comes first, so that no shorter one takes the name that has joined it.
     """
-    for domain in (each for each in domains if f"*.{each}" not in domains):
+    known = set(domains)
+    for domain in (each for each in domains if f"*.{each}" not in known):
         router, parent = f"traefik.http.routers.{prefix}{_key(domain)}", domain.removeprefix("*.")
-        names = dict.fromkeys(each for each in (domain, parent) if each in domains)
+        names = dict.fromkeys(each for each in (domain, parent) if each in known)
         yield f"{router}.rule", " || ".join(f"Host(`{name}`)" for name in names)
         if own := _WILDCARD_PRIORITY + domain.count(".") if is_wildcard(domain) else priority:
             yield f"{router}.priority", str(own)

@@ -8,8 +8,10 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import Final
 
+from gary.spec.derived import derived
 from gary.spec.files import shown_path
 from gary.spec.model import Mode, Mount, MountType, Partition, Service, Spec
+from gary.spec.path_index import PathIndex
 
 # What each host has for itself: its devices, state, logs and sockets, and its own programs and settings.
 _SYSTEM_PATH: Final = re.compile(
@@ -33,9 +35,10 @@ UNKNOWN: Final = "unknown"
 """The content hash of a path that is too large to hash or cannot be read."""
 
 
-def host_sources(service: Service) -> set[str]:
+@derived
+def host_sources(service: Service) -> frozenset[str]:
     """Return the host paths that the service bind-mounts, except relative bind mounts, which a deploy uploads."""
-    return {mount.source for mount in service.mounts if mount.type is MountType.BIND and not mount.beside}
+    return frozenset(mount.source for mount in service.mounts if mount.type is MountType.BIND and not mount.beside)
 
 
 def application_directory(application: str) -> str:
@@ -59,8 +62,13 @@ def sources(service: Service, *, read_only: bool = False) -> tuple[str, ...]:
 
     With ``read_only``, return those that it mounts read-only instead.
     """
-    mounts = _local_data(service, read_only=read_only)
-    return tuple(sorted({source_of(mount) for mount in mounts if mount.target not in service.exclude_data}))
+    return _sources(service)[read_only]
+
+
+@derived
+def _sources(service: Service) -> list[tuple[str, ...]]:
+    kinds = (_local_data(service, read_only=read_only) for read_only in (False, True))
+    return [tuple(sorted({source_of(m) for m in mounts if m.target not in service.exclude_data})) for mounts in kinds]
 
 
 def written_data(service: Service) -> list[Mount]:
@@ -209,8 +217,9 @@ def users_of_data(spec: Spec) -> Iterator[tuple[str, set[str]]]:
             users.setdefault(source, set()).add(service.name)
     among_replicas = {service.name for service in spec.services if service.share_data}
     relative = {mount.source for service in spec.services for mount in service.mounts if mount.beside} & users.keys()
+    index = PathIndex(relative)
     for outer in sorted(relative & writers.keys()):
-        users[outer].update(*(users[inner] for inner in relative if is_within(inner, outer)))
+        users[outer].update(*(users[inner] for inner in index.inside(outer)))
     mounts = {source_of(mount): mount for service in spec.services for mount in service.mounts} if writers else {}
     for source in sorted(writers):
         if len(users[source]) > 1 or users[source] & among_replicas:
@@ -224,13 +233,17 @@ def _users_of_selected(spec: Spec) -> Iterator[tuple[Mount, set[str]]]:
     Other absolute paths are shared only if they are equal, as in Gary 0.14.
     """
     services = [service for service in spec.services if service.mode is Mode.REPLICATED]
-
-    def uses(service: Service, outer: str) -> bool:
-        mounts = (*_local_data(service, read_only=False), *_local_data(service, read_only=True))
-        return any(is_within(host_path_of(mount) or source_of(mount), outer) for mount in mounts)
-
+    if not any(service.include_data or service.exclude_data for service in services):
+        return
+    users: dict[str, set[str]] = {}
     for service in services:
-        selected = (*service.include_data, *service.exclude_data)
-        for mount in _local_data(service, read_only=False) if selected else ():
-            if mount.target in selected:
-                yield mount, {other.name for other in services if uses(other, host_path_of(mount) or source_of(mount))}
+        for mount in (*_local_data(service, read_only=False), *_local_data(service, read_only=True)):
+            users.setdefault(host_path_of(mount) or source_of(mount), set()).add(service.name)
+    index = PathIndex(users)
+    for service in services:
+        selected = {*service.include_data, *service.exclude_data}
+        for mount in (each for each in _local_data(service, read_only=False) if each.target in selected):
+            yield (
+                mount,
+                set[str]().union(*map(users.__getitem__, index.inside(host_path_of(mount) or source_of(mount)))),
+            )

@@ -7,6 +7,8 @@ from typing import Final
 
 SIZE_BYTES_MAX: Final = 1 << 20
 SERVICES_MAX: Final = 256
+MOUNTS_MAX: Final = 2048
+"""The mounts of all services of an application together."""
 REPLICAS_MAX: Final = 10_000
 RESILIENCE_DEFAULT: Final = 3
 RESILIENCE_MAX: Final = 128

@@ -10,6 +10,7 @@ from typing import Final
 
 from gary.spec.host_data import host_path_of, is_network_volume, is_system_path, is_within, source_of
 from gary.spec.model import Mount, MountType, Service
+from gary.spec.path_index import PathIndex
 
 _SCRATCH: Final = re.compile(r"/(run|tmp|var/log|dev/shm)(/.*)?")
 """The system paths that services write to. Files often mount the others without ``:ro``, but only read them."""
@@ -22,25 +23,30 @@ _OF_THE_HOST: Final = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class SharedPath:
-    """A volume or path that ``writer`` may write to, and the other services that use all or a part of it."""
+    """A volume or path that ``writer`` may write to. ``names``: the services that use all or a part of it, it too."""
 
     writer: Service
     mount: Mount
-    users: tuple[Service, ...]
+    names: frozenset[str]
 
 
 def shared_paths(application: str, services: Sequence[Service]) -> Iterator[SharedPath]:
     """Yield each local volume and path that one of ``services`` may write to, even if no other uses it."""
     mounts = ((service, mount) for service in services for mount in (*service.mounts, *_log_sockets(service)))
     used = [(service, mount, path) for service, mount in mounts if (path := _path(application, service, mount))]
-    for writer, written, outer in used:
+    users: dict[str, set[str]] = {}
+    seeing_inside: dict[str, set[str]] = {}
+    for service, mount, path in used:
+        users.setdefault(path, set()).add(service.name)
+        if not (mount.beside and mount.read_only):
+            seeing_inside.setdefault(path, set()).add(service.name)
+    index, names = PathIndex(users), dict[str, frozenset[str]]()
+    for writer, written, path in used:
         if _may_write(writer, written):
-            users = {
-                service.name: service
-                for service, mount, path in used
-                if is_within(path, outer) or (is_within(outer, path) and not (mount.beside and mount.read_only))
-            }
-            yield SharedPath(writer, written, tuple(user for user in users.values() if user is not writer))
+            if path not in names:
+                around = (seeing_inside.get(outer, ()) for outer in index.around(path))
+                names[path] = frozenset[str]().union(*(users[inner] for inner in index.inside(path)), *around)
+            yield SharedPath(writer, written, names[path])
 
 
 def _path(application: str, service: Service, mount: Mount) -> str:

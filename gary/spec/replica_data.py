@@ -5,7 +5,7 @@ Under Docker Compose they share it. On several hosts they cannot, so the file mu
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator
+from collections.abc import Container, Iterable, Iterator
 
 from gary.spec.caches import is_cache
 from gary.spec.files import shown_path
@@ -39,8 +39,10 @@ def _copies(spec: Spec) -> dict[str, int]:
     """Return for each service how many separate sets of data its replicas would have."""
     shared, services = sharing(spec), {service.name: service for service in spec.services}
 
-    def count(name: str) -> int:
-        group = [services[other] for other in shared.get(name, (name,)) if services[other].replicas]
+    def count(names: Iterable[str]) -> int:
+        group = [services[name] for name in names if services[name].replicas]
         return min((1 if service.share_data else service.replicas for service in group), default=0)
 
-    return {name: count(name) if service.replicas else 0 for name, service in services.items()}
+    counts = {names: count(names) for names in set(shared.values())}
+    together = {name: counts[names] for name, names in shared.items()}
+    return {name: together.get(name, count([name])) if each.replicas else 0 for name, each in services.items()}

@@ -2,21 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import chain
 from typing import Final
 
+from gary.spec.derived import derived
 from gary.spec.host_data import (
     belongs_to_system,
     host_path_of,
     is_anonymous,
-    is_within,
     source_of,
     sources,
     written_data,
 )
 from gary.spec.model import Fault, Mode, Mount, Partition, RuntimeName, Service, Spec
+from gary.spec.path_index import PathIndex
 from gary.spec.tie_faults import how_to_untie
 from gary.spec.ties import reasons_between, sharing, ties
 
@@ -26,20 +27,29 @@ _LEAVE_GROUP: Final = "give it an x-gary.group of its own, which restarts the gr
 def replicated_groups(spec: Spec) -> list[tuple[Service, ...]]:
     """Return each set of services that run together and replicate data. It includes those that only read the data."""
     shared = sharing(spec) if any(service.replicate for service in spec.services) else {}
-    groups = (shared.get(service.name, {service.name}) for service in spec.services if service.replicate is not None)
-    names = sorted({tuple(sorted(group)) for group in groups})
-    return [tuple(service for service in spec.services if service.name in group) for group in names]
+    groups = (shared.get(each.name, frozenset([each.name])) for each in spec.services if each.replicate is not None)
+    names = sorted(map(sorted, set(groups)))
+    return _with_names(spec, names)
+
+
+def _with_names(spec: Spec, groups: Iterable[Iterable[str]]) -> list[tuple[Service, ...]]:
+    position = {service.name: number for number, service in enumerate(spec.services)}
+    return [tuple(spec.services[n] for n in sorted(map(position.__getitem__, names))) for names in groups]
 
 
 def with_groups(spec: Spec, groups: Mapping[str, str]) -> Spec:
     """Return ``spec`` with the ``group`` of each service in ``groups`` replaced."""
-    return replace(spec, services=tuple(replace(s, group=groups.get(s.name, s.group)) for s in spec.services))
+    changed = {
+        s.name: replace(s, group=groups[s.name]) for s in spec.services if groups.get(s.name, s.group) != s.group
+    }
+    return replace(spec, services=tuple(changed.get(s.name, s) for s in spec.services)) if changed else spec
 
 
-def units_of(spec: Spec) -> list[tuple[Service, ...]]:
+@derived
+def units_of(spec: Spec) -> Sequence[tuple[Service, ...]]:
     """Return the ``replicated_groups`` that ``spec`` would have without ``Service.group``."""
     apart = replicated_groups(with_groups(spec, {service.name: "" for service in spec.services}))
-    return [tuple(s for s in spec.services if any(s.name == each.name for each in unit)) for unit in apart]
+    return _with_names(spec, ([service.name for service in unit] for unit in apart))
 
 
 def replication_faults(spec: Spec) -> Iterator[Fault]:
@@ -54,6 +64,8 @@ def replication_faults(spec: Spec) -> Iterator[Fault]:
 
 
 def _unit_faults(spec: Spec, unit: Sequence[Service]) -> Iterator[Fault]:
+    if not any(_difference_faults(unit, "", "")):
+        return
     found, names = ties(with_groups(spec, {service.name: "" for service in unit})), [each.name for each in unit]
     for fault in _difference_faults(unit, f"need one host: {'; '.join(reasons_between(found, names))}", ""):
         yield replace(fault, hint=fault.hint + how_to_untie(found, names, fault.keys[1]))
@@ -65,12 +77,12 @@ def replica_count_faults(spec: Spec) -> Iterator[Fault]:
     Scaling one of these services would then move replicas of the others to a group with different data. In a
     group with other services, replicas that should each have their own data would share it.
     """
-    groups = replicated_groups(spec)
+    groups = {service.name: group for group in replicated_groups(spec) for service in group}
     for unit in units_of(spec):
         running = [service for service in unit if service.replicas]
         if not running or any(service.replicas == 1 or service.share_data for service in running):
             continue
-        key, group = _key(running[0], "deploy", "replicas"), next(each for each in groups if unit[0] in each)
+        key, group = _key(running[0], "deploy", "replicas"), groups[unit[0].name]
         if len(unit) > 1:
             names = ", ".join(service.name for service in unit)
             yield Fault(
@@ -100,11 +112,19 @@ def _service_faults(service: Service, spec: Spec) -> Iterator[Fault]:
     if service.runtime is not RuntimeName.DOCKER:
         reason = f"cannot replicate with x-gary.runtime: {service.runtime}, because only containers have volumes"
         yield Fault(key, reason, "Remove replicate, or use x-gary.runtime: docker")
-    for other in spec.services:
-        unreplicated = other.replicate is None and other.mode is Mode.REPLICATED
-        for source in sorted({*sources(service)} & {*sources(other)}) if unreplicated else ():
+    for source in sources(service):
+        for other in _unreplicated_writers(spec).get(source, ()):
             reason = f"also writes {source}, which service {service.name} replicates"
             yield Fault(_key(other, "x-gary", "replicate"), reason, "Replicate both services, or neither")
+
+
+@derived
+def _unreplicated_writers(spec: Spec) -> Mapping[str, Sequence[Service]]:
+    found: dict[str, list[Service]] = {}
+    for service in (each for each in spec.services if each.replicate is None and each.mode is Mode.REPLICATED):
+        for source in sources(service):
+            found.setdefault(source, []).append(service)
+    return found
 
 
 def _difference_faults(group: Sequence[Service], tie: str, alternative: str) -> Iterator[Fault]:
@@ -133,11 +153,18 @@ def _selection_faults(service: Service, spec: Spec) -> Iterator[Fault]:
         key = _key(service, "x-gary", "exclude_data")
         if is_anonymous(mount):
             yield Fault(key, f"cannot exclude the anonymous volume at {mount.target}", "Give the volume a name")
-        for other in (other for other in spec.services if other.mode is Mode.REPLICATED):
-            for outer in (host_path_of(each) or source_of(each) for each in written_data(other)):
-                if place and is_within(place, outer):
-                    reason = f"cannot exclude {place}, because {outer} is data of service {other.name}"
-                    yield Fault(key, reason, "Exclude that too, or use a separate volume or directory")
+        writers, index = _writers(spec)
+        for outer in index.around(place) if place else ():
+            reason = f"cannot exclude {place}, because {outer} is data of service {writers[outer]}"
+            yield Fault(key, reason, "Exclude that too, or use a separate volume or directory")
+
+
+@derived
+def _writers(spec: Spec) -> tuple[Mapping[str, str], PathIndex]:
+    """Return the first service that writes each piece of data, and an index of that data."""
+    services = (each for each in reversed(spec.services) if each.mode is Mode.REPLICATED)
+    found = {host_path_of(mount) or source_of(mount): each.name for each in services for mount in written_data(each)}
+    return found, PathIndex(found)
 
 
 def _why_not_included(service: Service, mount: Mount) -> str:

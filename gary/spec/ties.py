@@ -10,10 +10,12 @@ the file shows only that the services could use them, and a service with ``coloc
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import starmap
 from typing import Final
 
+from gary.spec.derived import derived
 from gary.spec.floating_addresses import ip_of, placed_together
 from gary.spec.hooks import owner_of
 from gary.spec.host_data import group_name, shown_source, users_of_data
@@ -40,7 +42,8 @@ class Tie:
     is_optional: bool = False
 
 
-def sharing(spec: Spec) -> dict[str, frozenset[str]]:
+@derived
+def sharing(spec: Spec) -> Mapping[str, frozenset[str]]:
     """Map each service that has a tie to the services, including itself, that must run on the same host."""
     return groups_of(ties(spec))
 
@@ -49,24 +52,32 @@ def groups_of(found: Iterable[Tie]) -> dict[str, frozenset[str]]:
     """Like ``sharing``, for some ties."""
     groups: dict[str, frozenset[str]] = {}
     for tie in found:
-        together = frozenset(tie.services).union(*(groups.get(name, ()) for name in tie.services))
-        groups |= dict.fromkeys(together, together)
+        _join(groups, tie)
     return groups
 
 
-def ties(spec: Spec) -> list[Tie]:
+@derived
+def ties(spec: Spec) -> Sequence[Tie]:
     """Return the ties of ``spec``, the optional ones last. They do not depend on the numbers of replicas."""
     return list(dict.fromkeys((*required_ties(spec), *optional_ties(spec))))
 
 
+def _join(groups: dict[str, frozenset[str]], tie: Tie) -> bool:
+    """Make one group of the services of ``tie``. Return whether they were not in one yet."""
+    if groups.get(tie.services[0], frozenset()).issuperset(tie.services):
+        return False
+    together = frozenset(tie.services).union(*{groups.get(name, frozenset()) for name in tie.services})
+    groups |= dict.fromkeys(together, together)
+    return True
+
+
 def reasons_between(found: Sequence[Tie], names: Collection[str]) -> list[str]:
     """Return the reasons of the ties that join ``names``, without those that add no service to an earlier one."""
-    kept: list[Tie] = []
-    inside = (tie for tie in found if set(tie.services) <= set(names))
-    for tie in sorted(inside, key=lambda tie: (tie.is_optional, -len(tie.services))):
-        if not groups_of(kept).get(tie.services[0], frozenset()).issuperset(tie.services):
-            kept.append(tie)
-    return [tie.reason for tie in kept]
+    groups: dict[str, frozenset[str]] = {}
+    wanted = set(names)
+    inside = (tie for tie in found if wanted.issuperset(tie.services))
+    ordered = sorted(inside, key=lambda tie: (tie.is_optional, -len(tie.services)))
+    return [tie.reason for tie in ordered if _join(groups, tie)]
 
 
 def without_optional_ties(service: Service) -> Service:
@@ -109,26 +120,27 @@ def colocated(spec: Spec) -> list[Service]:
 
 
 def _by_files(application: str, services: Sequence[Service]) -> Iterator[Tie]:
-    for path in shared_paths(application, services):
-        if path.users or path.writer.share_data:
-            yield _shared({service.name for service in (path.writer, *path.users)}, shown_source(path.mount))
+    paths = (path for path in shared_paths(application, services) if len(path.names) > 1 or path.writer.share_data)
+    return starmap(_shared, dict.fromkeys((path.names, shown_source(path.mount)) for path in paths))
 
 
 def _by_ports(services: Sequence[Service]) -> Iterator[Tie]:
     on_host = {service.name for service in services if service.network_mode == "host"}
     ports = [(service.name, port) for service in services if service.name not in on_host for port in service.ports]
+    on_loopback = {name for name, port in ports if _is_on_loopback(port)} if on_host else set()
+    on_gateway = {name for name, port in ports if port.host_ip in (*_EVERY_ADDRESS, *_GATEWAYS)} | on_host
     for service in services:
         name = service.name
         for use, number in _loopback_uses(service):
-            reached = (other for other, port in ports if _is_on_loopback(port) and number in (None, port.host))
+            reached = (other for other, port in ports if number in (None, port.host) and _is_on_loopback(port))
             if others := (set(reached) or on_host) - {name}:
                 yield _tie({name, *others}, f"{name} {use} {_listed(others)} on the host's loopback address")
         if name in on_host:
             how = "uses the host's network"
-            others = {other for other, port in ports if _is_on_loopback(port)}
+            others = on_loopback
         elif name_of_host(service):
             how = "has a name for its host (extra_hosts)"
-            others = {other for other, port in ports if port.host_ip in (*_EVERY_ADDRESS, *_GATEWAYS)} | on_host
+            others = on_gateway
         else:
             continue
         if others := others - {name}:

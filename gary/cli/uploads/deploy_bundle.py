@@ -89,10 +89,10 @@ def create_bundle(
         return agent.call(ops.DEPLOY, **{**arguments, "spec": to_json(asking(draft)), "dry_run": True})
 
     relative_mounts = RelativeMounts(spec, artifacts, upload_limit_bytes())
-    users = {
-        mount.beside: [each.name for each in spec.services if mount.beside in (own.beside for own in each.mounts)]
-        for mount in _relative_mounts(spec)
-    }
+    users: dict[str, list[str]] = {}
+    for service in spec.services:
+        for path in dict.fromkeys(mount.beside for mount in service.mounts if mount.beside):
+            users.setdefault(path, []).append(service.name)
     with progress_message("scanning relative bind mounts"):
         spec, edited = _pack_mounts(spec, relative_mounts, planned)
     notes |= relative_mounts.notes

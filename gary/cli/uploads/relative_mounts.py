@@ -16,6 +16,7 @@ from gary.cli.uploads.tar_archives import CannotUpload, Tree, empty_tree, packed
 from gary.spec import Mount, MountType, Payload, Service, Spec
 from gary.spec.files import shown_path
 from gary.spec.host_data import UNKNOWN, has_initial_contents, is_within
+from gary.spec.path_index import PathIndex
 from gary.spec.upload_modes import hash_modes
 from gary.uploads.content_hashes import BYTECODE_CACHE, LISTED_FILES_MAX, file_digests, file_modes, hash_of, portable
 
@@ -52,6 +53,7 @@ class RelativeMounts:
             for mount in service.mounts
             if has_initial_contents(service, mount)
         }
+        self._index = PathIndex(self._written)
         self._payloads: dict[object, Payload] = {}
         self.copies: dict[str, OwnCopy] = {}
         self.missing: dict[tuple[str, str], Mount] = {}
@@ -97,7 +99,7 @@ class RelativeMounts:
 
     def _read_copy(self, source: str) -> OwnCopy:
         """A writable mount inside another has its own content hash, and is no part of the outer one's."""
-        inner = {os.path.relpath(path, source) for path in self._written if is_within(path, source)}
+        inner = {os.path.relpath(path, source) for path in self._index.inside(source)}
         first: list[tuple[str, str]] = []
 
         def noted(digests: Iterable[tuple[str, str]]) -> Iterator[tuple[str, str]]:
@@ -124,9 +126,10 @@ class RelativeMounts:
             return self.copies[mount.beside].describe(mount)
         if not mount.read_only:
             return mount.of_the_host()
-        if outer := [beside for source, beside in self._written.items() if is_within(mount.source, source)]:
+        if outer := self._index.around(mount.source):
             self.plans[mount.beside] = (
-                f"is inside the writable mount {shown_path(outer[0])}, so it shows the data that a service writes there"
+                f"is inside the writable mount {shown_path(self._written[outer[-1]])}, "
+                "so it shows the data that a service writes there"
             )
             return mount
         if _is_missing(mount.source):
@@ -144,7 +147,7 @@ class RelativeMounts:
         key = mount.source, mount.read_only, *sorted(mount_points.items())
         if key in self._payloads or mount.beside in self.obstacles:
             return self._payloads.get(key)
-        data = [source for source in self._written if not is_whole and is_within(source, mount.source)]
+        data = [] if is_whole else self._index.inside(mount.source)
         try:
             # No edit replaces a cache in a writable path, so an uploaded one could outlive its source.
             tree = survey(Path(mount.source), self._size_bytes_max, data, () if mount.read_only else (BYTECODE_CACHE,))

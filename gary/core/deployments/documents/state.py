@@ -50,6 +50,7 @@ from gary.core.replication.failover.records import GroupEntry
 from gary.model import formats
 from gary.model.identity import Claim, Generation, NodeId, Slot, index_of, service_of, slot_order
 from gary.spec import FailureAction, Mode, Payload, Service, Spec
+from gary.spec.derived import Derivable
 from gary.spec.drills import Drill
 from gary.spec.floating_addresses import users_by_address
 from gary.spec.host_needs import address_needs, host_needs, loopback_ports, reaches_loopback, uses_its_host
@@ -63,7 +64,7 @@ _Part = TypeVar("_Part")
 
 
 @dataclass(frozen=True)
-class State:
+class State(Derivable):
     """The contents of a deployment's document as one immutable value. Nodes with the same changes get the same value.
 
     ``superseded``: earlier generations whose specs were discarded. ``format``: the document's format version (see

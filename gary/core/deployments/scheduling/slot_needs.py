@@ -5,7 +5,7 @@ Slots that run together need the same, so a service that is tied to another one 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 from gary.core.deployments.backups.backup_history import backup_of, last_record
 from gary.core.deployments.backups.restores import unfinished
@@ -14,8 +14,10 @@ from gary.core.deployments.volumes.home_nodes import home_of, slots_on_same_host
 from gary.core.deployments.volumes.missing_mount_directories import creatable
 from gary.model.identity import Slot
 from gary.spec import Mode, Service
-from gary.spec.host_data import host_path_of, is_within, source_of, written_data
+from gary.spec.derived import derived
+from gary.spec.host_data import host_path_of, source_of, written_data
 from gary.spec.host_needs import Need, NeedKind, address_needs, host_needs
+from gary.spec.path_index import PathIndex
 from gary.spec.repositories import Backend, backend_of
 
 
@@ -23,19 +25,33 @@ def needs_of(state: State, slots: Sequence[Slot]) -> list[Need]:
     """Return the sorted needs of ``slots`` on a new host. Those exclude what Gary creates or brings along."""
     if not state.has_host_needs or state.drill:  # A drill has chosen its host, and gets copies of its data.
         return []
-    restoring = unfinished(state)
-    together, needs, provided = _together(state, slots), set[Need](), set[str]()
+    known, together = _known_needs(state), _with_companions(state, slots)
+    if together not in known:
+        known[together] = _needs(state, _services(state, together))
+    return known[together]
+
+
+@derived
+def _known_needs(state: State) -> dict[frozenset[Slot], list[Need]]:
+    """Tied slots have the same needs, which are computed for the first of them."""
+    return {}
+
+
+def _needs(state: State, together: Mapping[Slot, Service]) -> list[Need]:
+    restoring, needs, provided = unfinished(state), set[Need](), set[str]()
     for slot, service in together.items():
         needs |= host_needs(service)
         provided.update(path for path, _ in creatable(state, "", slot, service))
         if service.replicate is not None or home_of(state, slot) or slot in restoring:
             provided.update(host_path_of(mount) or source_of(mount) for mount in written_data(service))
-    return sorted(need for need in needs if not any(is_within(need.name, outer) for outer in provided))
+    index = PathIndex(provided)
+    return sorted(need for need in needs if not index.around(need.name))
 
 
 def addresses_of(state: State, slot: Slot) -> list[Need]:
     """Return the addresses among the needs of ``slot``. Unlike the others, they can leave a running container."""
-    return sorted({need for service in _together(state, [slot]).values() for need in address_needs(service)})
+    services = _services(state, _with_companions(state, [slot]))
+    return sorted({need for service in services.values() for need in address_needs(service)})
 
 
 def backup_needs(state: State) -> list[Need]:
@@ -52,7 +68,11 @@ def all_needs(state: State) -> list[Need]:
     return sorted({need for slot in slots for need in needs_of(state, [slot])})
 
 
-def _together(state: State, slots: Iterable[Slot]) -> dict[Slot, Service]:
+def _with_companions(state: State, slots: Sequence[Slot]) -> frozenset[Slot]:
+    return frozenset(slots).union(*(slots_on_same_host(state, slot) for slot in slots))
+
+
+def _services(state: State, slots: Iterable[Slot]) -> dict[Slot, Service]:
     """A global service has no choice of hosts."""
-    found = ((each, state.service(each)) for slot in slots for each in (slot, *slots_on_same_host(state, slot)))
+    found = ((slot, state.service(slot)) for slot in slots)
     return {slot: service for slot, service in found if service is not None and service.mode is Mode.REPLICATED}

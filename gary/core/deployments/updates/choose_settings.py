@@ -9,6 +9,7 @@ from gary.core.deployments.documents.promises import Promise
 from gary.core.deployments.documents.state import State
 from gary.model.identity import Slot, service_of
 from gary.spec import Condition, FailureAction, MountType, Order, RestartPolicy, RuntimeName, Service, Spec, Update
+from gary.spec.derived import derived
 from gary.spec.host_data import memory_volumes, source_of
 from gary.spec.model import NO_MONITOR_S
 
@@ -104,11 +105,10 @@ def restart_policy(state: State, promise: Promise) -> RestartPolicy | None:
 
 def is_job(spec: Spec, service: Service) -> bool:
     """Whether ``service`` runs to completion: it is a job, or another service waits for it to complete."""
-    awaited = (dependency for other in spec.services for dependency in other.depends_on)
-    return (
-        service.is_job
-        or service.schedule != ""
-        or any(
-            (dependency.service, dependency.condition) == (service.name, Condition.COMPLETED) for dependency in awaited
-        )
-    )
+    return service.is_job or service.schedule != "" or service.name in _awaited(spec)
+
+
+@derived
+def _awaited(spec: Spec) -> set[str]:
+    dependencies = (dependency for service in spec.services for dependency in service.depends_on)
+    return {dependency.service for dependency in dependencies if dependency.condition is Condition.COMPLETED}

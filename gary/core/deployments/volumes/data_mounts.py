@@ -14,6 +14,7 @@ from gary.core.deployments.volumes.mount_places import place_of
 from gary.model.identity import NodeId, Slot, service_of, slot_order
 from gary.spec import Mode, Mount, MountType, Service, sources
 from gary.spec.host_data import host_path_of, is_network_volume, is_within, source_of, written_data
+from gary.spec.path_index import PathIndex
 from gary.volumes.base import DataKind, DataMount
 
 _HAS_DRIVER = "it has a volume driver or driver options"
@@ -35,11 +36,11 @@ def data_mounts(state: State, slots: Iterable[Slot]) -> tuple[DataMount, ...]:
     for slot, service, mount in _writable(state, slots):
         if not _reason_to_omit(service, mount) and (place := place_of(state.name, mount))[1]:
             found.setdefault(place, slot)
-    paths = [name for kind, name in found if kind is DataKind.PATH]
+    paths = PathIndex(name for kind, name in found if kind is DataKind.PATH)
     return tuple(
         DataMount(kind, name, slot)
         for (kind, name), slot in sorted(found.items())
-        if not any(name != outer and is_within(name, outer) for outer in paths)
+        if paths.around(name) in ([], [name])
     )
 
 

@@ -189,7 +189,7 @@ def slots_with_leftover_data(state: State, node: NodeId) -> tuple[Slot, ...]:
 
 def slots_on_same_host(state: State, slot: Slot) -> tuple[Slot, ...]:
     """Return the other slots that must run on the same node as ``slot``, because their services are tied."""
-    return slots_together(state.services, state.data.sharing.get(service_of(slot), ()), slot)
+    return slots_together(state.spec, slot)
 
 
 def is_stateful(state: State, slot: Slot, anonymous: Container[Slot]) -> bool:

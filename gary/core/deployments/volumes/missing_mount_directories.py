@@ -6,19 +6,22 @@ first container, and never again, because an empty directory would hide that the
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
+from itertools import filterfalse
 
 from gary.core.deployments.documents.state import State
 from gary.model.identity import NodeId, Slot
 from gary.spec import Mode, Service, Spec
-from gary.spec.host_data import belongs_to_system, host_sources, is_within
+from gary.spec.derived import derived
+from gary.spec.host_data import belongs_to_system, host_sources
+from gary.spec.model import NewDirectory
+from gary.spec.path_index import PathIndex
 
 
 def mounts_new_directory(state: State, service: Service) -> bool:
     """Whether ``service`` mounts a host directory that may have to be created before its container starts."""
-    new = () if state.spec is None else state.spec.new_directories
-    return any(directory.may_create and directory.path in host_sources(service) for directory in new)
+    return state.spec is not None and not _new_directories(state.spec).keys().isdisjoint(host_sources(service))
 
 
 def creatable(state: State, node: NodeId, slot: Slot, service: Service) -> tuple[tuple[str, str], ...]:
@@ -29,48 +32,54 @@ def creatable(state: State, node: NodeId, slot: Slot, service: Service) -> tuple
     """
     if state.spec is None or not mounts_new_directory(state, service):
         return ()
-    used = {source for source, at, by in _uses(state) if at == node or by == slot}
-    allowed = {
-        directory.path
-        for directory in state.spec.new_directories
-        if directory.may_create
-        and (service.mode is not Mode.GLOBAL or node in directory.nodes)
-        and not any(is_within(source, directory.path) for source in used)
-    }
-    required = ({"/"} | known_paths(state)) - allowed
+    new, (users, used) = _new_directories(state.spec), _uses(state)
+
+    def is_allowed(path: str) -> bool:
+        if path not in new or (service.mode is Mode.GLOBAL and node not in new[path].nodes):
+            return False
+        return not any(node in users[inner] or slot in users[inner] for inner in used.inside(path))
+
     return tuple(
-        (path, max((outer for outer in required if is_within(path, outer)), key=len))
-        for path in sorted(allowed & host_sources(service))
+        (path, next(filterfalse(is_allowed, known_paths(state).around(path)), "/"))
+        for path in sorted(filter(is_allowed, host_sources(service)))
     )
+
+
+@derived
+def _new_directories(spec: Spec) -> Mapping[str, NewDirectory]:
+    return {directory.path: directory for directory in spec.new_directories if directory.may_create}
 
 
 def excluded_directories(service: Service) -> set[str]:
     """Return the host paths in ``exclude_data``. They hold no data, so any host may create them at any time."""
     excluded = {m.source for m in service.mounts if m.target in service.exclude_data and not belongs_to_system(m)}
-    return (excluded & host_sources(service)).difference(service.same_everywhere)
+    return excluded.intersection(host_sources(service)).difference(service.same_everywhere)
 
 
-def known_paths(state: State) -> set[str]:
+@derived
+def known_paths(state: State) -> PathIndex:
     """Return the host paths that any generation of the deployment mounts, or in which a slot has had data."""
     services = (service for spec in state.specs.values() for service in spec.services)
-    mounted = {source for service in services for source in host_sources(service)}
-    return mounted | {source for source, _, _ in _uses(state)}
+    return PathIndex(set(_uses(state)[0]).union(*map(host_sources, services)))
 
 
 def without_used_directories(state: State, spec: Spec) -> Spec:
     """Return ``spec`` without the ``new_directories`` that a slot has already used, so they are not created again."""
     if not spec.new_directories:
         return spec
-    used = {source for source, _, _ in _uses(state)}
-    unused = (
-        directory for directory in spec.new_directories if not any(is_within(source, directory.path) for source in used)
-    )
-    return replace(spec, new_directories=tuple(unused))
+    _, used = _uses(state)
+    return replace(spec, new_directories=tuple(each for each in spec.new_directories if not used.inside(each.path)))
 
 
-def _uses(state: State) -> Iterator[tuple[str, NodeId, Slot]]:
-    for home in state.homes:
-        yield from ((source, home.node, home.slot) for source in home.sources if source.startswith("/"))
-    for promise in state.promises:
-        if promise.once_healthy and (service := state.versions.promised(promise)) is not None:
-            yield from ((source, promise.node, promise.slot) for source in host_sources(service))
+@derived
+def _uses(state: State) -> tuple[Mapping[str, set[NodeId | Slot]], PathIndex]:
+    """Return the nodes and the slots that have used each host path, and an index of those paths."""
+    uses: list[tuple[Iterable[str], NodeId, Slot]] = [(home.sources, home.node, home.slot) for home in state.homes]
+    healthy = ((promise, state.versions.promised(promise)) for promise in state.promises if promise.once_healthy)
+    uses += [(host_sources(service), promise.node, promise.slot) for promise, service in healthy if service]
+    users: dict[str, set[NodeId | Slot]] = {}
+    for paths, node, slot in uses:
+        for path in paths:
+            if path.startswith("/"):
+                users.setdefault(path, set()).update((node, slot))
+    return users, PathIndex(users)

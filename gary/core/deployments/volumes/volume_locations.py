@@ -8,13 +8,16 @@ data over outranks the claims that it knows.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
 from gary.model.identity import NodeId, Slot, index_of, service_of
-from gary.spec import Service, has_home, sources
+from gary.spec import Service, Spec, has_home, sources
+from gary.spec.derived import derived
 from gary.spec.host_data import is_within
+from gary.spec.path_index import PathIndex
+from gary.spec.ties import sharing
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,23 +82,39 @@ def since_after(known: Iterable[Location], clock: int, turn: int) -> int:
 
 def overlaps(names: Iterable[str], others: Iterable[str]) -> bool:
     """Whether two lists have a volume in common, or a path of one is inside a path of the other."""
-    others = tuple(others)
-    return any(is_within(name, other) or is_within(other, name) for name in names for other in others)
+    return any(map(PathIndex(others).overlaps, names))
 
 
-def slots_together(services: Mapping[str, Service], names: Iterable[str], slot: Slot) -> tuple[Slot, ...]:
-    """Return the other slots of the services ``names`` that share data with ``slot``.
+def slots_together(spec: Spec | None, slot: Slot) -> tuple[Slot, ...]:
+    """Return the other slots that must run on the same node as ``slot``, because their services are tied.
 
     The slots of these services are divided into groups, and each group runs on one node. The service with the fewest
     replicas determines the number of groups. There is only one group if the replicas of one service also share data.
     """
-    wanted = [service for name in sorted(names) if (service := services[name]).replicas]
-    if not wanted or not index_of(slot).isdecimal():
+    groups = _groups_of_slots(spec).get(service_of(slot)) if spec else None
+    if not groups or not index_of(slot).isdecimal():
         return ()
-    groups = 1 if any(service.share_data for service in wanted) else min(service.replicas for service in wanted)
-    first = (int(index_of(slot)) - 1) % groups + 1
-    slots = (f"{each.name}/{index}" for each in wanted for index in range(first, each.replicas + 1, groups))
-    return tuple(other for other in slots if other != slot)
+    slots, positions = groups[(int(index_of(slot)) - 1) % len(groups)]
+    return slots if (own := positions.get(slot)) is None else slots[:own] + slots[own + 1 :]
+
+
+_Group = tuple[tuple[Slot, ...], Mapping[Slot, int]]
+"""Slots, and the position of each."""
+
+
+@derived
+def _groups_of_slots(spec: Spec) -> Mapping[str, Sequence[_Group]]:
+    found: dict[str, Sequence[_Group]] = {}
+    for names in set(sharing(spec).values()):
+        wanted = [service for name in sorted(names) if (service := spec.service(name)) and service.replicas]
+        count = min((1 if service.share_data else service.replicas for service in wanted), default=0)
+        groups = (
+            tuple(f"{each.name}/{index}" for each in wanted for index in range(first, each.replicas + 1, count))
+            for first in range(1, count + 1)
+        )
+        indexed = tuple((slots, {slot: at for at, slot in enumerate(slots)}) for slots in groups)
+        found |= dict.fromkeys(names, indexed)
+    return found
 
 
 class Records(Protocol):
@@ -103,6 +122,8 @@ class Records(Protocol):
 
     @property
     def name(self) -> str: ...
+    @property
+    def spec(self) -> Spec | None: ...
     @property
     def services(self) -> Mapping[str, Service]: ...
     @property
@@ -121,7 +142,7 @@ class VolumeLocations:
     """The claims of one state. ``proven``: the nodes on which the current version of a service has been healthy."""
 
     def __init__(self, state: Records, proven: Iterable[tuple[NodeId, str]]) -> None:
-        self._prefix = f"{state.name}_"
+        self._prefix, self._spec = f"{state.name}_", state.spec
         self._services, self._sharing, self._homes = state.services, state.sharing, state.recorded_homes
         self._written = {name: self.names(sources(service)) for name, service in state.services.items()}
         caches = (self._written[name] for name, each in state.services.items() if not has_home(each))
@@ -244,4 +265,4 @@ class VolumeLocations:
         return frozenset(claim.node for claim in self.needed_by(slot))
 
     def _together(self, slot: Slot) -> tuple[Slot, ...]:
-        return slots_together(self._services, self._sharing.get(service_of(slot), ()), slot)
+        return slots_together(self._spec, slot)

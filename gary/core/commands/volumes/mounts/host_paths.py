@@ -18,8 +18,9 @@ from gary.core.deployments.volumes.missing_mount_directories import (
 )
 from gary.model.identity import Generation, NodeId, service_of
 from gary.spec import Mode, Mount, MountType, NewDirectory, Service, Spec
-from gary.spec.host_data import belongs_to_system, host_sources, is_within
+from gary.spec.host_data import belongs_to_system, host_sources
 from gary.spec.limits import CREATE_HOST_PATH
+from gary.spec.path_index import PathIndex
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,11 +70,12 @@ def with_new_directories(
     On input, ``spec.new_directories`` lists the directories that Docker Compose would create.
     """
     asked = {directory.path for directory in spec.new_directories}
-    earlier, new = known_paths(state) - _unused(state), list[NewDirectory]()
+    earlier, new = PathIndex(set(known_paths(state)) - _unused(state)), list[NewDirectory]()
+    written = PathIndex(m.source for service in spec.services for m in service.mounts if m.source and not m.read_only)
     coming = State(specs={Generation("", 0, "0"): spec})
     for mount in host_paths_to_search(state, spec, is_dry_run=is_dry_run):
         presence = _presence(mount.source, spec, found, hosts)
-        is_old = presence.path in found.used or any(is_within(path, presence.path) for path in earlier)
+        is_old = presence.path in found.used or bool(earlier.inside(presence.path))
         if presence.having and not (_is_missing_where_needed(state, presence) if is_old else presence.lacking):
             plan.notes += [
                 f"{presence.path} exists on {hosts.named(presence.having)} and will be used as is"
@@ -93,7 +95,7 @@ def with_new_directories(
             _report_obstacle(state, presence, obstacle, hosts, plan)
             new += [] if is_old or presence.having else [NewDirectory(presence.path)]
         elif presence.lacking:
-            _report_creation(presence, spec, plan)
+            _report_creation(presence, written, plan)
             is_global = any(service.mode is Mode.GLOBAL for service in presence.services)
             new.append(NewDirectory(presence.path, may_create=True, nodes=tuple(presence.lacking) if is_global else ()))
         else:  # No host can run the service yet.
@@ -180,12 +182,11 @@ def _report_obstacle(state: State, presence: _PathPresence, obstacle: str, hosts
         )
 
 
-def _report_creation(presence: _PathPresence, spec: Spec, plan: MountPlan) -> None:
+def _report_creation(presence: _PathPresence, written: PathIndex, plan: MountPlan) -> None:
     note = (
         f"{presence.path} does not exist on any host: Gary will create an empty directory, only for the first start "
         f"of {presence.users}"
     )
-    written = (mount.source for service in spec.services for mount in service.mounts if not mount.read_only)
-    if not any(is_within(source, presence.path) or is_within(presence.path, source) for source in written if source):
+    if not written.overlaps(presence.path):
         note += "; no service writes to the directory, so add the files yourself"
     plan.notes.append(note)

@@ -28,7 +28,8 @@ from gary.model.frozen_text import ORIGINAL_AT
 from gary.model.identity import Generation, NodeId, Slot, service_of
 from gary.spec import Mount, MountType, Service, Spec
 from gary.spec.files import shown_path
-from gary.spec.host_data import EMPTY, FILE, TREE, UNKNOWN, code_paths, has_initial_contents, is_within
+from gary.spec.host_data import EMPTY, FILE, TREE, UNKNOWN, code_paths, has_initial_contents
+from gary.spec.path_index import PathIndex
 from gary.spec.upload_modes import modes_of
 
 
@@ -118,14 +119,16 @@ def relative_mounts_to_search(old: Spec | None, spec: Spec) -> list[Mount]:
 
 def with_uploads(spec: Spec, chosen: Mapping[str, Mount]) -> Spec:
     """Return ``spec`` with the upload of the ``chosen`` mount of each writable relative path."""
+    by_source = {mount.source: mount for mount in reversed(list(chosen.values()))}
+    index = PathIndex(by_source)
 
     def with_seed(service: Service, mount: Mount) -> Mount:
         seed = chosen.get(mount.beside)
         if seed is not None and has_initial_contents(service, mount):
             return replace(mount, payload=seed.payload, imprint=seed.imprint, replaces=seed.replaces)
         # A service that only reads the path, or a part of it, restarts with each edit too.
-        around = (each for each in chosen.values() if mount.beside and is_within(mount.source, each.source))
-        seed = seed or max(around, key=lambda each: len(each.source), default=None)
+        if seed is None and mount.beside:
+            seed = next((by_source[source] for source in index.around(mount.source)), None)
         return mount if seed is None or mount.payload else replace(mount, replaces=seed.replaces)
 
     return with_mounts(spec, with_seed)
@@ -279,7 +282,8 @@ def _choose_home_nodes(
     for first in dict.fromkeys(group_of(state, slot) for slot in state.current_replicas if state.data.has_data(slot)):
         group = (first, *slots_on_same_host(state, first))
         services = [state.services[service_of(slot)] for slot in group]
-        mounts = [mount for path, mount in fresh.items() if any(writes(service, path) for service in services)]
+        paths = {m.beside for service in services for m in service.mounts if has_initial_contents(service, m)}
+        mounts = [fresh[path] for path in sorted(paths & fresh.keys())]
         if not mounts or any(
             slot in chosen
             or home_of(state, slot)

@@ -25,7 +25,8 @@ from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import DeploymentId, NodeId, service_of
 from gary.protocol import operations as ops
 from gary.spec import Mount, Spec, SpecError, limits
-from gary.spec.host_data import FILE, TREE, is_within, relative_path_suffix
+from gary.spec.host_data import FILE, TREE, relative_path_suffix
+from gary.spec.path_index import PathIndex
 from gary.spec.readers import Record, flag, instance_of, integer, list_of, text
 
 if TYPE_CHECKING:
@@ -93,8 +94,8 @@ async def search_paths(
     ]
     arguments = {"deployment": id, "salt": salt, "sought": sought, "tails": list(tails), "shared": asks_shared}
     arguments["expected"] = [salted_hash(salt, mount.imprint) if _is_hash(mount.imprint) else "" for mount in mounts]
-    written = {normalised(mount.source) for mount in writable_relative_mounts(spec).values()}
-    inner = (path for path in written if any(path != other and is_within(path, other) for other in written))
+    written = PathIndex(normalised(mount.source) for mount in writable_relative_mounts(spec).values())
+    inner = (path for path in written if len(written.around(path)) > 1)
     arguments["inner"] = sorted(salted_hash(salt, path) for path in inner)
     found = PathSearchResult()
     for node, reply in (await ask_each(here, [*others, here.node], ops.SEARCH_PATHS, arguments, ANSWER_WAIT_S)).items():
