@@ -49,12 +49,14 @@ use_python_of_debian() {
 
 add_template() {
     sed -e "s/@VERSION@/$version/; s/@PYTHON@/$minor/g; s/@ARCHITECTURE@/$architecture/" \
+        -e "s/@OLDEST_PEER@/$oldest_peer/" \
         -e "s/@LIBC@/$(getconf GNU_LIBC_VERSION | cut -d' ' -f2)/; s/@SIZE@/$(du -sk "$root" | cut -f1)/" \
         "$packaging/debian/$1" > "$scratch/filled"
     install -D -m "$2" "$scratch/filled" "$root/$3/$1"
 }
 
 add_environment
+oldest_peer=$("$environment/bin/python" -P -c 'from gary.model.versions import OLDEST_PEER; print(OLDEST_PEER)')
 add_completion bash bash-completion/completions/gary
 add_completion zsh zsh/vendor-completions/_gary
 add_completion fish fish/vendor_completions.d/gary.fish

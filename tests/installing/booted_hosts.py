@@ -98,6 +98,11 @@ class BootedHost:
     def is_on(self) -> bool:
         return self._machine.is_on
 
+    @property
+    def live_root(self) -> Path:
+        """The running system's files, with its mounts."""
+        return Path(f"/proc/{self._systemd_pid}/root")
+
     def power_on(self) -> None:
         """Boot, and wait until systemd has started all units."""
         self._machine.power_on()
@@ -137,7 +142,7 @@ class BootedHost:
             self._machine.power_off()
             return
         self._switch.cut(self.number)
-        with losing_writes(Path(f"/proc/{self._systemd_pid}/root").glob("var/lib/gary/replication/*/groups")):
+        with losing_writes(self.live_root.glob("var/lib/gary/replication/*/groups")):
             self._machine.power_off()
         self._process.wait(self.wait_s)
         self._process, self._systemd_pid = None, 0
@@ -184,7 +189,7 @@ class BootedHost:
 
     def ask(self, path: str) -> Any:
         """Return the answer of the agent's API."""
-        socket = Path(f"/proc/{self._systemd_pid}/root", "run/gary/agent.sock")
+        socket = self.live_root / "run/gary/agent.sock"
         return json.loads(request(socket, "GET", path)[1])
 
     def until(self, script: str, timeout_s: float = 0) -> None:

@@ -5,6 +5,7 @@ The tests share three hosts without Docker, and run in order. The later ones hav
 
 import pytest
 
+from gary.model.versions import OLDEST_PEER
 from tests.engines.hosts import in_parallel
 from tests.engines.namespaces import address
 from tests.installing.booted_hosts import booted_hosts
@@ -163,20 +164,20 @@ def test_declining_stops_at_a_service_with_host_access_and_then_reaches_all_host
 
 def test_an_upgrade_stops_at_the_first_problem_and_does_not_continue_unasked(scene):
     (_, second, third), laptop, setup = scene
-    module = "/usr/lib/gary/lib/*/site-packages/gary/__init__.py"
-    pretend = f'sed -i \'/^__version__/s/".*"/"0.17.9"/\' {module}; systemctl restart gary'
+    module, older = "/usr/lib/gary/lib/*/site-packages/gary/__init__.py", f"{OLDEST_PEER}-pre"
+    pretend = f'sed -i \'/^__version__/s/".*"/"{older}"/\' {module}; systemctl restart gary'
     in_parallel(lambda host: host.run(pretend), [second, third])
     in_parallel(lambda host: host.until("gary nodes"), [second, third])
-    check = "grep -q 0.17.9 /usr/lib/gary/lib/*/site-packages/gary/__init__.py"
+    check = f"grep -q {older} {module}"
     write_files(second.root, {"etc/systemd/system/gary.service.d/x.conf": f"[Service]\nExecStartPre=sh -c '{check}'\n"})
 
     assert "node-2" in laptop.run(f"{setup} --upgrade --yes --timeout 15", exit_code=1).splitlines()[-2]
     laptop.run(f"{setup} --upgrade --yes --timeout 2", exit_code=1)
-    assert third.gary("version")["version"] == "0.17.9"
+    assert third.gary("version")["version"] == older
 
     second.run("rm /etc/systemd/system/gary.service.d/x.conf; systemctl daemon-reload")
     laptop.run(f"{setup} --upgrade --yes")
-    assert third.gary("version")["version"] != "0.17.9"
+    assert third.gary("version")["version"] != older
 
 
 def test_a_voter_joins_without_docker(scene):

@@ -84,7 +84,7 @@ def setup(
         ),
     ] = False,
     upgrade: Annotated[
-        bool, typer.Option("--upgrade", help="Upgrade the hosts that run an older version, one at a time.")
+        bool, typer.Option("--upgrade", help="Upgrade the hosts that run an older version. Containers keep running.")
     ] = False,
     force: Annotated[
         bool, typer.Option("--force", help="Upgrade although the cluster has problems. A new problem still stops it.")

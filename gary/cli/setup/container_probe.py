@@ -1,4 +1,4 @@
-"""Lists or stops Gary's containers on a host. It runs there as root, with the arguments ``list|stop DOCKER_HOST``.
+"""Checks the engine, or stops Gary's containers on a host. It runs there as root, with ``check|stop URL``.
 
 The host may have neither the ``docker`` command nor Gary's package, so a Unix socket needs only the standard library.
 """
@@ -74,8 +74,7 @@ def stop(url: str, id: str) -> None:
 def main(action: str, url: str) -> None:
     try:
         containers = running(url)
-        if action == "list":
-            json.dump([{"labels": each["Labels"], "mounts": each["Mounts"] or []} for each in containers], sys.stdout)
+        if action == "check":
             return
         with ThreadPoolExecutor(len(containers) or 1) as pool:
             list(pool.map(partial(stop, url), [each["Id"] for each in containers]))

@@ -7,10 +7,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from gary import __version__
 from gary.cli.application_names import is_application
 from gary.config import DEFAULT_NETWORK_PORT, DEFAULT_PORT
 from gary.core.host.host_policy import Policy
 from gary.model.errors import CommandError, ErrorCode
+from gary.model.versions import is_too_old
 from gary.text.host_and_port import split_address
 from gary.text.text_files import TextFileError
 from gary.text.toml_files import parse_toml
@@ -45,6 +47,7 @@ class Agent:
     ``replicated``: the applications of which the host may have the newest data, in replicated storage.
     ``dead_nodes``: those of the ``dead_peers`` that the agent can describe.
     ``applications``: the ``deployments`` without shared networks and external secrets.
+    ``names``: the name of each node that the agent can describe, by its ID.
     """
 
     node: str
@@ -56,6 +59,7 @@ class Agent:
     replicated: frozenset[str] = frozenset()
     dead_nodes: tuple[DeadNode, ...] = ()
     applications: tuple[str, ...] = ()
+    names: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def is_in_use(self) -> bool:
@@ -70,6 +74,7 @@ class HostFacts:
     - ``lacks_docker``: it has no Docker, and its settings name no other engine.
     - ``version``: that of the agent, or else of the ``gary`` command. Empty if neither works.
     - ``package``: the version of the Debian package, in any state of installation.
+    - ``has_new_package``: this version's package is completely installed. An older agent may still run.
     - ``other_install``: a file of an installation that is not the package.
     - ``fixed_ip``: the address in the settings, if there is one.
     - ``ips``: the host's addresses with their devices, except for loopback, link-local and temporary ones.
@@ -89,6 +94,7 @@ class HostFacts:
     has_state: bool = False
     version: str = ""
     package: str = ""
+    has_new_package: bool = False
     other_install: str = ""
     agent: Agent | None = None
     ssh_ip: str = ""
@@ -145,6 +151,8 @@ def _host(found: Mapping[str, str], settings: Mapping[str, Any], user: str, ssh_
     only_votes = str(settings.get("vote_only")).lower() in ("true", "yes", "1")
     runtimes = [] if only_votes else settings.get("runtimes") or ["docker"]
     status, _, package = found["package"].partition(" ")
+    # An installation that was interrupted is repeated, but it has not replaced an agent of an older format.
+    is_usable = status == "installed" or found["other_install"] or is_too_old(version.get("version", ""))
     return HostFacts(
         name=version.get("name") or settings.get("name") or found["name"],
         user=user,
@@ -153,8 +161,9 @@ def _host(found: Mapping[str, str], settings: Mapping[str, Any], user: str, ssh_
         lacks_docker=not (found["docker"] or settings.get("docker_host")) and "docker" in runtimes,
         docker_host=settings.get("docker_host") or _DOCKER_HOST,
         has_state=bool(found["state"]),
-        version=version.get("version", "") if status == "installed" or found["other_install"] else "",
+        version=version.get("version", "") if is_usable else "",
         package="" if status in ("not-installed", "config-files") else package,
+        has_new_package=(status, package) == ("installed", __version__),
         other_install=found["other_install"].partition("\n")[0],
         agent=_agent(version, nodes, ps, volumes) if "node" in version else None,
         ssh_ip=ssh_ip.removeprefix("::ffff:"),
@@ -195,7 +204,9 @@ def _agent(version: VersionReply, nodes: NodesReply, ps: PsReply, volumes: Volum
     rows = (row for row in members + nodes.get("unseen_nodes", []) if row["node"] in dead)
     described = tuple(DeadNode(row["node"], row["name"], split_address(row["address"])[0]) for row in rows)
     applications = tuple(row["name"] for row in ps["deployments"] if is_application(row))
-    return Agent(version["node"], version["cluster"], ip, peers, deployments, dead, replicated, described, applications)
+    names = {row["node"]: row["name"] for row in members + nodes.get("unseen_nodes", [])}
+    node, cluster = version["node"], version["cluster"]
+    return Agent(node, cluster, ip, peers, deployments, dead, replicated, described, applications, names)
 
 
 def _listening_port(line: str) -> Port:

@@ -110,12 +110,57 @@ build_the_package() {
     mv $work/gary_*.deb $work/upload
 }
 
-install_the_package() {
+use_the_package() {
     found=$(dpkg-deb --show --showformat='${Package} ${Version}' $work/upload)
     [ "$found" = "gary $1" ] || { echo "the file contains $found, not gary $1" >&2; exit 1; }
     mv $work/upload $work/gary.deb
+}
+
+# The uploaded package runs without being installed, so a failure leaves the host as it was.
+migrate_a_copy_of_the_state() {
+    root=
+    if [ "$1" = uploaded ]; then
+        root=$work/unpacked
+        trap 'rm -rf $work/unpacked' EXIT
+        dpkg-deb --extract $work/gary.deb $root
+    fi
+    $root/usr/lib/gary/bin/python -P -m gary upgrade --try /var/lib/gary
+}
+
+install_the_package() {
     apt_get install --no-remove --no-install-recommends --reinstall $work/gary.deb
     rm -r $work
+}
+
+# The host restarts its present agent after $1 seconds, with or without this connection. A second SIGTERM ends the
+# agent's wait for its copies.
+schedule_the_restart() {
+    cancel_the_restart
+    override_the_unit
+    pid=$(systemctl show --value --property MainPID gary)
+    mkdir $work
+    cat >$work/restart <<END
+sleep \$1
+[ "\$(systemctl show --value --property MainPID gary)" = $pid ] || exit 0
+systemctl restart --no-block gary
+while [ $pid != 0 ] && sleep 0.3 && kill $pid 2>/dev/null; do :; done
+END
+    systemd-run --quiet --collect --unit gary-upgrade sh $work/restart "$1"
+}
+
+# Unlike a stop, a restart hands nothing over.
+restart_the_agent() {
+    systemctl restart gary
+}
+
+finish_the_restart() {
+    sh $work/restart 0
+    cancel_the_restart
+}
+
+cancel_the_restart() {
+    if systemctl is-active --quiet gary-upgrade; then systemctl stop gary-upgrade; fi
+    rm -rf $work
 }
 
 write_the_settings() {
@@ -186,7 +231,7 @@ probe_containers() {
 }
 
 list_the_containers() {
-    probe_containers list "$@"
+    probe_containers check "$@"
 }
 
 stop_the_containers() {
@@ -229,5 +274,6 @@ unmount_the_data() {
 
 remove_the_package() {
     if dpkg-query --show gary >/dev/null 2>&1; then apt_get purge gary; fi
+    rm -f /var/lib/gary/gary.sqlite.before-upgrade*
     rm -rf $work
 }

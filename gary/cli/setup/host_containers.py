@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import json
 from importlib.resources import files
-from typing import Any
 
 from gary.cli.setup.session import Host
 
 
-def list_containers(host: Host) -> list[dict[str, Any]]:
-    """Return the ``labels`` and ``mounts`` of those that run."""
-    return list(json.loads(host.shell.run("list_the_containers", _probe(), host.facts.docker_host)))
+def check_engine(host: Host) -> None:
+    """Check that the host's Docker answers, if it has one."""
+    host.shell.run("list_the_containers", _probe(), host.facts.docker_host)
 
 
 def stop_containers(host: Host) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from ipaddress import IPv4Network, IPv6Network
 from pathlib import Path
@@ -14,7 +14,7 @@ from gary.config import DEFAULT_NETWORK_PORT
 from gary.core.commands.node_names import listed
 from gary.core.host.host_policy import Policy
 from gary.model.errors import CommandError, ErrorCode
-from gary.model.versions import OLDEST_PEER, UPGRADE_GUIDE, is_too_old, version_numbers
+from gary.model.versions import is_too_old, version_numbers
 
 _OLDEST_SYSTEMS: Final = {"debian": (12,), "ubuntu": (22, 4)}
 _BY_HAND: Final = "see docs/operating/installing.md"
@@ -51,9 +51,9 @@ class HostPlan:
         return self.installs and self.host.lacks_docker and not self.becomes_voter
 
     @property
-    def upgrades_while_stopped(self) -> bool:
-        """Agents that are too old for a rolling upgrade, and that the user has stopped, start again together."""
-        return self.upgrades and self.host.agent is None and is_too_old(self.host.version)
+    def changes_format(self) -> bool:
+        """Whether the new agent cannot work beside the old ones, so that all restart together."""
+        return self.upgrades and is_too_old(self.host.version)
 
     def steps(self) -> Iterator[str]:
         host = self.host
@@ -119,27 +119,42 @@ def plan(hosts: Sequence[HostFacts], wishes: Wishes) -> dict[str, HostPlan]:
         raise CommandError(ErrorCode.REFUSED, "cannot set up a voter without a cluster", hint)
     founder = founder_of(hosts)
     plans = {host.name: _plan(host, founder, wishes) for host in hosts if host.is_chosen}
-    check_versions(plans, {host.name: host.version for host in hosts})
+    _check_none_stays_behind(hosts)
     return plans
 
 
-def check_versions(plans: Mapping[str, HostPlan], versions: Mapping[str, str]) -> None:
-    """Raise ``CommandError`` if an agent of this version would run beside one that it refuses.
+def has_begun(hosts: Sequence[HostFacts]) -> bool:
+    """Whether an earlier run has given the new format's package to one of the cluster's hosts."""
+    return any(host.has_new_package and (host.agent.peers if host.agent else host.has_state) for host in hosts)
 
-    ``versions``: those of the cluster's nodes by name, also of nodes that are down or were not listed. A single node
-    that is too old can be upgraded, because it goes first.
+
+def absent_nodes(hosts: Sequence[HostFacts]) -> list[str]:
+    """Return the names of the nodes that the agents have in their cluster, and that are on none of ``hosts``."""
+    agents = [host.agent for host in hosts if host.agent]
+    names = {node: name for agent in agents for node, name in agent.names.items()}
+    others = {node for agent in agents for node in agent.peers} - {agent.node for agent in agents}
+    stopped = {host.name for host in hosts if host.agent is None and host.has_state}
+    return sorted({names.get(node, node[:8]) for node in others} - stopped)
+
+
+def _check_none_stays_behind(hosts: Sequence[HostFacts]) -> None:
+    """Raise ``CommandError`` if this version would start in a cluster in which a node keeps an older format.
+
+    Once the cluster has a new agent, each further one is an improvement.
     """
-    old = sorted(name for name, version in versions.items() if is_too_old(version))
-    upgraded = [plans[name] for name in old if name in plans and plans[name].upgrades]
-    if len(upgraded) == len(old) and (len(old) == 1 or all(each.upgrades_while_stopped for each in upgraded)):
+    members = [host for host in hosts if host.agent and host.agent.is_in_use]
+    if not members or not all(is_too_old(host.version) for host in members):
         return
-    nodes = listed([f"{name} has {versions[name]}" for name in old])
-    message = f"cannot set up Gary {__version__}: it works only with {OLDEST_PEER} or later, but {nodes}"
-    hint = (
-        f"upgrade to {OLDEST_PEER} first, which needs no downtime; or stop all agents at the same time, and run "
-        f"'gary setup --upgrade' for all hosts; {UPGRADE_GUIDE}"
-    )
-    raise CommandError(ErrorCode.REFUSED, message, hint)
+    if behind := sorted((*absent_nodes(hosts), *(host.name for host in members if not host.is_chosen))):
+        message = (
+            f"cannot set up Gary {__version__} without {listed(behind)}: the cluster has {members[0].version}, and a "
+            "new data format needs all nodes to be upgraded together"
+        )
+        hint = (
+            "start all hosts, and list them in 'gary setup --upgrade'; if one is lost for good, first run "
+            "'gary expel NODE' on another"
+        )
+        raise CommandError(ErrorCode.REFUSED, message, hint)
 
 
 def _plan(host: HostFacts, founder: HostFacts, wishes: Wishes) -> HostPlan:

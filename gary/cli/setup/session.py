@@ -18,6 +18,7 @@ from gary.cli.exit_codes import AgentUnreachable, BadInput
 from gary.cli.output.cells import cell
 from gary.cli.output.tables import TextTable
 from gary.cli.setup.facts import HostFacts, parse_facts
+from gary.cli.setup.plan import absent_nodes
 from gary.cli.setup.root_shell import RootShell
 from gary.cli.terminal import (
     confirm,
@@ -107,8 +108,11 @@ class Session(contextlib.ExitStack):
     def may_ask(self) -> bool:
         return is_interactive() and not (self.as_json or self._is_confirmed)
 
-    def log_in(self, *, with_remembered: bool) -> list[Host]:
-        """Log in to one host after the other, because ``ssh`` may prompt, and inspect them."""
+    def log_in(self, *, with_remembered: bool, skips_former: bool = False) -> list[Host]:
+        """Log in to one host after the other, because ``ssh`` may prompt, and inspect them.
+
+        ``skips_former``: the context's hosts need not all answer if the cluster has no other nodes than those that do.
+        """
         chosen = {address.machine: address for address in self.chosen}
         others = {address.machine: address for address in self.remembered if with_remembered}
         hosts, errors = [], list[AgentUnreachable]()
@@ -124,11 +128,17 @@ class Session(contextlib.ExitStack):
                     print_stderr(f"warning: {error.message}; continuing without it")
             else:
                 hosts.append(Host(shell, is_chosen=machine in chosen))
+        with progress_message("inspecting the hosts"):
+            on_each(hosts, Host.inspect)
+        if errors and skips_former and self.chosen is self.remembered and any(host.facts.agent for host in hosts):
+            if absent_nodes([host.facts for host in hosts]):
+                errors[-1].hint += "; if it is lost for good, first run 'gary expel NODE' on another host"
+            else:
+                print_stderr(*(f"warning: {error.message}; it is no longer in the cluster" for error in errors))
+                errors.clear()
         if errors:
             print_stderr(*(f"gary: {error.message}; {error.hint}" for error in errors[:-1]))
             raise errors[-1]
-        with progress_message("inspecting the hosts"):
-            on_each(hosts, Host.inspect)
         return hosts
 
     def agree(self, rows: Sequence[Mapping[str, Any]], notes: Sequence[str], **json_fields: object) -> bool:

@@ -6,7 +6,7 @@ import contextlib
 import os
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 import typer
 
@@ -15,26 +15,25 @@ from gary.cli.access.key_file import default_key_file, load_key
 from gary.cli.connection.agent_choice import options_for_context
 from gary.cli.connection.ssh.addresses import SshAddress, parse_destinations
 from gary.cli.connection.ssh.client import RemoteClient
-from gary.cli.exit_codes import FAILED, BadInput, LongError
+from gary.cli.exit_codes import FAILED, LongError
 from gary.cli.setup.facts import HostFacts, split_facts
-from gary.cli.setup.health import lasting_findings, lasting_problems, problems_of, run_doctor
+from gary.cli.setup.health import lasting_findings, run_doctor
+from gary.cli.setup.host_package import provide_package
 from gary.cli.setup.lost_cluster import replacement_notes, replaces_cluster
-from gary.cli.setup.own_code import own_code
 from gary.cli.setup.peer_addresses import choose_addresses, default_ip, destinations, is_fixed
-from gary.cli.setup.plan import HostPlan, Wishes, check_versions, founder_of, involved, plan
+from gary.cli.setup.plan import HostPlan, Wishes, founder_of, involved, plan
 from gary.cli.setup.policy import describe, policies, refusals, settings_of
 from gary.cli.setup.port_test import check_ports
 from gary.cli.setup.progress import Steps
 from gary.cli.setup.replacements import predecessors
 from gary.cli.setup.session import Host, Session, on_each
 from gary.cli.setup.settings_file import Value, with_settings
-from gary.cli.setup.staying_services import staying_notes, staying_services
+from gary.cli.setup.upgrading import Upgrade
 from gary.cli.terminal import print_json, print_stderr, print_stdout, progress_message
 from gary.config import parse_labels
 from gary.core.commands.node_names import counted
 from gary.core.host.host_policy import Policy
 from gary.model.errors import CommandError, ErrorCode
-from gary.model.versions import is_too_old
 from gary.protocol import operations as ops
 from gary.text.host_and_port import join_address
 from gary.text.shell_commands import shell_command
@@ -43,23 +42,19 @@ from gary.text.toml_files import parse_toml
 if TYPE_CHECKING:
     from gary.protocol.replies.access import ExpelReply, InviteReply
     from gary.protocol.replies.diagnostics import FindingRow
-    from gary.protocol.replies.nodes import UpgradeReply, VersionReply
-
-_UPLOAD: Final = "/var/cache/gary-setup/upload"
+    from gary.protocol.replies.nodes import VersionReply
 
 
 def set_up(session: Session, wishes: Wishes, voters: Sequence[str] = ()) -> None:
     """``voters``: those of the chosen hosts that shall only vote, as the user wrote them."""
     load_key(default_key_file(os.environ))
-    hosts = session.log_in(with_remembered=True)
+    hosts = session.log_in(with_remembered=True, skips_former=wishes.may_upgrade)
     machines = {address.machine for address in parse_destinations(voters)}
     wishes = replace(wishes, voters=frozenset(host.name for host in hosts if host.shell.address.machine in machines))
     is_replacing = replaces_cluster(session, [host.facts for host in hosts], is_wanted=wishes.is_new_cluster)
     kept = involved([host.facts for host in hosts if host.is_chosen or not is_replacing])
     setup = _Setup(hosts := [host for host in hosts if host.facts in kept], wishes)
     rows = setup.rows()
-    with progress_message("checking the applications' data"):
-        staying = staying_services(setup.upgraded)
     notes = [
         *(replacement_notes(session) if is_replacing else []),
         *(["Gary first tests the ports between the hosts."] if len(hosts) > 1 else []),
@@ -68,9 +63,12 @@ def set_up(session: Session, wishes: Wishes, voters: Sequence[str] = ()) -> None
             if setup.replaced
             else []
         ),
-        *(["It upgrades one host at a time, and stops at the first problem."] if setup.upgraded else []),
-        *(["It upgrades the stopped agents first, and starts them together."] if setup.stopped else []),
-        *staying_notes(staying),
+        *(["It upgrades one host at a time, and stops at the first problem."] if setup.rolling else []),
+        *(
+            ["It tries the new data format on each host, and then restarts all agents together, but no container."]
+            if setup.together
+            else []
+        ),
         *(
             f"{name} still stores the applications' documents and secrets, so protect it like the other hosts."
             for name in sorted(wishes.voters)
@@ -78,11 +76,16 @@ def set_up(session: Session, wishes: Wishes, voters: Sequence[str] = ()) -> None
         f"Your key becomes an admin of the cluster, and the hosts are remembered as the context {session.context}.",
     ]
     setup.check_policies()
-    if not session.agree(rows, notes, new_cluster=is_replacing, staying=staying):
+    if not session.agree(rows, notes, new_cluster=is_replacing):
         return
     with Steps() as steps:
+        upgrade = Upgrade(hosts, wishes, steps, lambda host: setup.start(host, steps))
+        setup.prepare(steps)
+        if setup.together:
+            upgrade.together(setup.together)
         setup.install(steps)
-        setup.upgrade(steps)
+        if setup.rolling:
+            upgrade.node_by_node(setup.rolling)
         setup.join(steps)
         setup.retire(steps)
         version: VersionReply = setup.chosen[0].shell.gary("version")
@@ -111,10 +114,11 @@ class _Setup:
         self._wishes = wishes
         self.chosen = [host for host in hosts if host.is_chosen]
         self._plans = self._plan()
-        self._check_versions()
-        self.stopped = [host for host in self.chosen if self._plans[host.name].upgrades_while_stopped]
-        rolling = (host for host in self.chosen if self._plans[host.name].upgrades and host not in self.stopped)
-        self.upgraded = sorted(rolling, key=lambda host: not is_too_old(host.facts.version))
+        old = [host for host in self.chosen if self._plans[host.name].changes_format]
+        # A stopped agent that already has the package starts with them.
+        waiting = [host for host in self.chosen if host.facts.has_new_package and host.facts.agent is None]
+        self.together = [*old, *waiting] if old else []
+        self.rolling = [host for host in self.chosen if self._plans[host.name].upgrades and host not in old]
         facts = [host.facts for host in hosts]
         targets = destinations(founder := founder_of(facts))
         found = on_each(hosts, lambda host: split_facts(host.shell.run("look_up_routes", *targets)))
@@ -129,14 +133,6 @@ class _Setup:
         self._policies = policies([host for host in facts if host.name not in wishes.voters], wishes.policy)
         self._new_labels: dict[str, list[str]] = {}
         self._settings = {host.name: text for host in facts if (text := self._changed_settings(host))}
-
-    def _check_versions(self) -> None:
-        """The plan knows only the hosts that were listed. A running agent knows the others too."""
-        versions = {host.name: host.facts.version for host in self._hosts}
-        if member := next((host for host in self._hosts if host.facts.agent and host.facts.agent.peers), None):
-            upgrade: UpgradeReply = member.shell.gary("upgrade")
-            others = {row["name"]: row["version"] for row in upgrade["nodes"]}
-            check_versions(self._plans, others | versions)
 
     def _changed_settings(self, host: HostFacts) -> str:
         values: dict[str, Value] = {**settings_of(self._policies.get(host.name, Policy()))}
@@ -199,8 +195,8 @@ class _Setup:
             for host in self.chosen
         ]
 
-    def install(self, steps: Steps) -> None:
-        """Test the ports, and start an agent on every host that is not to be upgraded while it runs."""
+    def prepare(self, steps: Steps) -> None:
+        """Test the ports, which needs Python."""
 
         def install_python(host: Host) -> None:
             if self._plans[host.name].upgrades or self._plans[host.name].installs:
@@ -208,66 +204,42 @@ class _Setup:
                     python = host.facts.python
                     host.shell.run("install_python", python if self._wishes.package else f"{python}-venv")
 
-        def install_gary(host: Host) -> None:
-            if self._plans[host.name].installs_docker:
-                with steps.step(host.name, "installing Docker"):
-                    host.shell.run("install_docker")
-            if self._plans[host.name].upgrades or self._plans[host.name].installs:
-                self._provide_package(host, steps)
-            if host in self.stopped or self._plans[host.name].installs:
-                with steps.step(host.name, f"installing Gary {__version__}"):
-                    host.shell.run("keep_the_agent_stopped")
-                    host.shell.run("install_the_package", __version__)
-
         on_each(self.chosen, install_python)
         if len(self._hosts) > 1:
             with steps.step("all hosts", "testing the ports"):
                 check_ports(self._hosts, self._ips)
+
+    def install(self, steps: Steps) -> None:
+        """Change the settings, and start an agent on every host that is not to be upgraded."""
+
+        def install_gary(host: Host) -> None:
+            planned = self._plans[host.name]
+            if planned.installs_docker:
+                with steps.step(host.name, "installing Docker"):
+                    host.shell.run("install_docker")
+            if planned.installs or host in self.rolling:
+                provide_package(host, self._wishes.package, steps)
+            if planned.installs:
+                with steps.step(host.name, f"installing Gary {__version__}"):
+                    host.shell.run("keep_the_agent_stopped")
+                    host.shell.run("install_the_package")
+
         # This restarts a running agent, so it is done on one host at a time.
         for host in (host for host in self.chosen if host.name in self._settings):
             with steps.step(host.name, "changing the settings"):
                 host.shell.run("write_the_settings", self._settings[host.name].rstrip())
             if host.facts.agent is not None:
-                self._start(host, steps)
+                self.start(host, steps)
         on_each(self.chosen, install_gary)
         # The agents start together. Otherwise an early one with a copy of some data would take over from a late one.
-        on_each([host for host in self.chosen if host not in self.upgraded], lambda host: self._start(host, steps))
+        others = [host for host in self.chosen if host not in (*self.rolling, *self.together)]
+        on_each(others, lambda host: self.start(host, steps))
 
-    def _provide_package(self, host: Host, steps: Steps) -> None:
-        file = self._wishes.package
-        try:
-            content = own_code() if file is None else file.read_bytes()
-        except OSError as error:
-            raise BadInput(f"cannot read {error.filename}: {error.strerror}") from error
-        with steps.step(host.name, "uploading the package" if file else "building the package"):
-            host.shell.run("prepare_the_upload")
-            host.shell.upload(content, _UPLOAD)
-            if file is None:
-                host.shell.run("build_the_package", host.facts.python)
-
-    def _start(self, host: Host, steps: Steps) -> None:
+    def start(self, host: Host, steps: Steps) -> None:
         with steps.step(host.name, "waiting for the agent"):
             host.shell.run("order_the_agent_after_its_vpn", host.facts.ips.get(self._ips[host.name], ""))
             host.shell.run("start_the_agent", self._wishes.timeout_s)
             host.inspect()
-
-    def upgrade(self, steps: Steps) -> None:
-        if not self.upgraded:
-            return
-        with steps.step("all hosts", "checking that the cluster is healthy"):
-            accepted = problems_of(self._hosts) if self._wishes.accepts_problems else {}
-            if problems := lasting_problems(self._hosts, accepted, self._wishes.timeout_s):
-                raise _stopped("cannot start the upgrade: the cluster has problems", problems)
-        for index, host in enumerate(self.upgraded, 1):
-            with steps.step(host.name, f"upgrading to {__version__}"):
-                host.shell.run("install_the_package", __version__)
-            self._start(host, steps)
-            with steps.step(host.name, "waiting for a healthy cluster"):
-                problems = lasting_problems(self._hosts, accepted, self._wishes.timeout_s)
-            if host.facts.version != __version__:
-                problems.append(f"the agent of {host.name} has the version {host.facts.version}")
-            if problems:
-                raise _stopped(f"stopped the upgrade after {host.name}, host {index} of {len(self.upgraded)}", problems)
 
     def join(self, steps: Steps) -> None:
         plans = self._plan()  # Only a running agent shows whether an existing state has a cluster.
@@ -296,11 +268,6 @@ class _Setup:
         old = {each for nodes in self.replaced.values() for dead in nodes for each in (dead.name, dead.ip)}
         answering = {host.shell.address.machine for host in self._hosts}
         return [host for host in session.remembered if host.name in old and host.machine not in answering]
-
-
-def _stopped(summary: str, problems: Sequence[str]) -> LongError:
-    fix = "Correct that and run the command again, or add --force to continue despite it."
-    return LongError(summary, *(f"  {problem}" for problem in problems), f"  {fix}")
 
 
 def join_together(hosts: Sequence[Host], members: Sequence[Host], steps: Steps) -> None:
@@ -357,9 +324,8 @@ def _report(
         print_stdout(f"{counted(len(rows), 'host')} set up with Gary {__version__}{', with problems' * has_problems}")
         options = options_for_context(session.context)
         if not is_finished:
-            print_stdout(
-                f"when all works, enable the new features: {shell_command('gary {} upgrade --finish', options)}"
-            )
+            finish = shell_command("gary {} upgrade --finish", options)
+            print_stdout(f"when all works, delete the state that is kept from before the upgrade: {finish}")
         elif is_replacing:
             restore = shell_command("gary {} restore APP --repository ADDRESS --secret-file FILE", options)
             print_stdout(f"to bring an application back from its backup: {restore}")

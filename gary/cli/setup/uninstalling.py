@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Container, Sequence
 
 from gary.cli.setup.facts import HostFacts
-from gary.cli.setup.host_containers import list_containers, stop_containers
+from gary.cli.setup.host_containers import check_engine, stop_containers
 from gary.cli.setup.plan import leavers
 from gary.cli.setup.progress import Steps
 from gary.cli.setup.session import Host, Session, on_each
@@ -24,7 +24,7 @@ def uninstall_from(session: Session) -> None:
         if host.facts.other_install:
             message = f"cannot uninstall {host.name}: {host.facts.other_install} is not from the Debian package"
             raise CommandError(ErrorCode.REFUSED, message, "remove Gary with the program that installed it")
-    on_each(hosts, list_containers)  # This fails before any change if a host's Docker does not answer.
+    on_each(hosts, check_engine)  # This fails before any change if a host's Docker does not answer.
     leaving = leavers([host.facts for host in hosts])
     rows = [
         {

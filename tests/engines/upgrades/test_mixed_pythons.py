@@ -14,7 +14,7 @@ from tests.engines.applications import SLEEP, slots
 from tests.engines.hosts import JOIN_TIMEOUT_S, Cluster, Host, in_parallel
 from tests.engines.networked import DEPLOY_TIMEOUT_S, Inside, answering, anywhere, reaches, service
 from tests.engines.pythons import with_python
-from tests.engines.releases import PRESENT, PREVIOUS, released
+from tests.engines.releases import PRESENT
 from tests.engines.requirement import require_programs
 
 pytestmark = [pytest.mark.engine, pytest.mark.soak, pytest.mark.upgrade]
@@ -23,14 +23,14 @@ LARGE_BYTES = 2_000_000
 """Too large for the document, so the transfer workers send it over their own TLS connections."""
 
 
-def test_hosts_with_python_3_13_and_3_14_work_in_a_cluster_that_a_release_founded(
+def test_hosts_with_python_3_13_and_3_14_work_in_a_cluster_that_another_python_founded(
     hosts: Cluster, tmp_path: Path
 ) -> None:
     require_programs("micromamba")
     old, middle, new = everyone = hosts.hosts[:3]
-    versions = released(PREVIOUS), *in_parallel(with_python, ("3.13", "3.14"))
+    versions = PRESENT, *in_parallel(with_python, ("3.13", "3.14"))
     in_parallel(lambda pair: pair[0].agent.start(release=pair[1]), zip(everyone, versions, strict=True))
-    # The released version issues the root and the first two certificates. Python 3.13 issues the third.
+    # The tests' own Python issues the root and the first two certificates. Python 3.13 issues the third.
     middle.agent.gary("join", "--token", old.agent.invite())
     new.agent.gary("join", "--token", middle.agent.invite())
     hosts.eventually(

@@ -1,4 +1,4 @@
-"""Tests the ways from each kind of release to this version, with agents that are installed from the Git history."""
+"""Tests the upgrade from the first and the last release, with agents that are installed from the Git history."""
 
 from __future__ import annotations
 
@@ -15,29 +15,25 @@ import pytest
 
 from gary import __version__
 from gary.volumes.replication.store_directory import INCOMING
-from tests.engines.agents import CommandResult, high_priority
-from tests.engines.applications import slots
+from tests.engines.agents import high_priority
 from tests.engines.clients import Client, Counting, asking, web_page
 from tests.engines.engines import IMAGE, image_archive
-from tests.engines.hosts import TAKE_OVER_TIMEOUT_S, Cluster, Host, Placed, in_parallel
+from tests.engines.hosts import Cluster, Host, Placed, in_parallel
 from tests.engines.namespaces import address
 from tests.engines.networked import Inside, answering, anywhere, reaches
-from tests.engines.releases import PRESENT, PREVIOUS, Release, released
+from tests.engines.releases import PREVIOUS, Release, released
 from tests.engines.requirement import require_btrfs, require_programs
 from tests.engines.watch import watching
 
 pytestmark = [pytest.mark.engine, pytest.mark.soak, pytest.mark.upgrade, pytest.mark.usefixtures("servers")]
 
-FIRST, LAST_REFUSED = "0.1.0", "0.16.0"
+FIRST = "0.1.0"
 SETTLED_WITHIN_S = 30.0
 REPLICATED_WITHIN_S = 60.0
-PAST_ALL_FAILOVERS_S = 45.0
-"""Longer than the wait for an agent, and than the end of a lease with an election."""
 PAST_FIRST_FAILOVER_S = 15.0
 """An agent that reaches none of its peers after its start would take their replicas after 8 s."""
 PEERS_STORED_S = 11.0
 """When the first release has stored the addresses of new peers."""
-WAY = "works only with 0.17 or later"
 FAILOVER = {"replicate": {"every": "5s", "max_data_loss": "2m"}, "partition": "failover"}
 
 SERVERS = "servers:1"
@@ -93,7 +89,6 @@ PROXY = {
         }
     },
 }
-SHOP_SLOTS = sorted(["database/1", *slots(3, "site"), *slots(6, "worker")])
 
 
 @pytest.fixture(scope="module")
@@ -105,119 +100,37 @@ def servers(engines: Cluster) -> str:
     return SERVERS
 
 
-def test_the_previous_release_is_upgraded_node_by_node_and_back_and_no_request_fails(hosts: Cluster) -> None:
-    former = released(PREVIOUS)
-    everyone, shop = run_shop(hosts, former, is_replicated=True)
-    first, second, third = everyone
+def test_the_agents_of_the_last_release_restart_together_and_no_request_fails(hosts: Cluster) -> None:
+    everyone, shop = run_shop(hosts, released(PREVIOUS), is_replicated=True)
+    hosts.deploy(everyone[0], PROXY)
+    old = [helper_processes(host) for host in everyone]
+    assert [sorted(each.values()) for each in old] == [["cluster_socket", "dns"]] * 3
 
-    hosts.deploy(first, PROXY)
-
-    def change(host: Host, release: Release) -> None:
-        old = helper_processes(host)
-        assert sorted(old.values()) == ["cluster_socket", "dns"]
-        restart(host, release)
-        hosts.eventually(lambda: not old.keys() & helper_processes(host), SETTLED_WITHIN_S, "the old helpers are gone")
-        eventually_settled(hosts, everyone, shop)
-        eventually_copied(hosts, everyone)
+    def are_replaced() -> bool:
+        return not any(each.keys() & helper_processes(host) for host, each in zip(everyone, old, strict=True))
 
     with undisturbed(hosts, everyone, shop):
-        change(first, PRESENT)
-        deploy_blog(hosts, everyone, first, "from the new version")
-        change(second, PRESENT)
-        deploy_blog(hosts, everyone, third, "from the old version")
-        change(third, PRESENT)
-        assert versions(first) == {__version__}
-        for host in everyone:
-            change(host, former)
-        deploy_blog(hosts, everyone, first, "after the downgrade")
-        change(databases(everyone)[0].host, PRESENT)
+        restart_together(everyone)
+        hosts.eventually(are_replaced, SETTLED_WITHIN_S, "the old helpers are gone")
+        eventually_settled(hosts, everyone, shop)
+        eventually_copied(hosts, everyone)
+    check_that_it_works(hosts, everyone)
     fail_over_without_loss(hosts, everyone)
 
 
-@pytest.mark.parametrize("version", [LAST_REFUSED, FIRST])
-def test_older_peers_are_refused_and_nothing_runs_twice_until_they_are_upgraded(hosts: Cluster, version: str) -> None:
-    everyone, shop = run_shop(hosts, released(version), is_replicated=version != FIRST)
-    new = databases(everyone)[0].host  # Its lease depends on the old nodes.
-    old = [host for host in everyone if host is not new]
-
-    with undisturbed(hosts, everyone, shop):
-        restart(new, PRESENT)
-        hosts.eventually(lambda: WAY in said(new.agent.run("nodes")), SETTLED_WITHIN_S, "the old nodes are refused")
-        doctor, scale = new.agent.run("doctor"), new.agent.run("scale", "shop", "worker=9")
-        assert (doctor.exit_code != 0, scale.exit_code != 0) == (True, True)
-        texts = said(doctor), said(scale), new.agent.log.read_text()
-        time.sleep(PAST_ALL_FAILOVERS_S)
-        assert all(hosts.sees(host, everyone) for host in everyone)
-        for host in old:
-            restart(host, PRESENT)
-            hosts.eventually(lambda: hosts.sees(new, everyone), SETTLED_WITHIN_S, "all nodes are alive")
-        eventually_settled(hosts, everyone, shop, version)
-    check_that_it_works(hosts, everyone, is_replicated=version != FIRST)
-    assert [text for text in texts if f"runs Gary {version}, but Gary {__version__} {WAY}" not in text] == []
-
-
-def test_only_the_old_side_replaces_a_host_that_dies_between_the_versions(hosts: Cluster) -> None:
-    everyone, _ = run_shop(hosts, released(LAST_REFUSED), sites=1)
-    database = databases(everyone)[0].host
-    lost, other = (host for host in everyone if host is not database)
-    left = [database, other]
-    restart(database, PRESENT)
-    hosts.eventually(lambda: WAY in said(database.agent.run("nodes")), SETTLED_WITHIN_S, "the old nodes are refused")
-    expected = sorted(each.slot for each in hosts.placed())
-    with watching([database]) as watch:
-        lost.power_off()
-        hosts.eventually_each_once(expected, TAKE_OVER_TIMEOUT_S, f"all run without {lost}", on=left)
-        time.sleep(PAST_FIRST_FAILOVER_S)
-        shop = hosts.placed(left)
-        restart(other, PRESENT)
-        eventually_settled(hosts, left, shop)
-        assert watch.history() == []
-
-
-def test_a_join_in_either_direction_says_which_node_is_too_old(hosts: Cluster) -> None:
-    cluster_of_old, new, cluster_of_new, old = hosts.hosts[:4]
-    former = released(LAST_REFUSED)
-    for host, release in ((cluster_of_old, former), (new, PRESENT), (cluster_of_new, PRESENT), (old, former)):
-        host.agent.start(release=release)
-    joined = new.agent.run("join", "--token", cluster_of_old.agent.invite())
-    assert (joined.exit_code != 0, WAY in said(joined)) == (True, True), joined.talk
-    old.agent.gary("join", "--token", cluster_of_new.agent.invite())  # Its request does not show its version.
-    refusal = f"{old.name} runs Gary {LAST_REFUSED}"
-    hosts.eventually(lambda: refusal in said(cluster_of_new.agent.run("doctor")), SETTLED_WITHIN_S, "it is refused")
-
-
-def test_an_older_cluster_goes_through_the_previous_release_and_no_request_fails(hosts: Cluster) -> None:
-    everyone, shop = run_shop(hosts, released("0.15.0"), is_replicated=True)
-    with undisturbed(hosts, everyone, shop):
-        for release in (released(PREVIOUS), PRESENT):
-            for host in everyone:
-                restart(host, release)
-                eventually_settled(hosts, everyone, shop)
-    check_that_it_works(hosts, everyone, is_replicated=True)
-
-
-@pytest.mark.parametrize("version", [LAST_REFUSED, FIRST])
-def test_all_agents_are_stopped_and_upgraded_together_while_the_containers_run(hosts: Cluster, version: str) -> None:
-    is_replicated = version != FIRST
-    everyone, shop = run_shop(hosts, released(version), is_replicated=is_replicated)
+def test_the_first_release_is_upgraded_although_its_agents_return_one_after_the_other(hosts: Cluster) -> None:
+    everyone, shop = run_shop(hosts, released(FIRST))
     (database,) = databases(everyone)
-    time.sleep(PEERS_STORED_S if version == FIRST else 0.0)
-    # A service that fails over stops with its agent.
-    running = [each for each in shop if not (is_replicated and each.slot == "database/1")]
+    time.sleep(PEERS_STORED_S)
 
-    with undisturbed(hosts, everyone, running):
-        assert ask_redis(database, "SET last write") == "+OK"
-        in_parallel(lambda host: host.agent.stop(stays_down=is_replicated), everyone)
+    with undisturbed(hosts, everyone, shop):
+        in_parallel(lambda host: host.agent.stop(), everyone)
         early, *late = sorted(everyone, key=lambda host: host is database.host)
         early.agent.start()
         time.sleep(PAST_FIRST_FAILOVER_S)
         in_parallel(lambda host: host.agent.start(), late)
-        hosts.eventually_each_once(SHOP_SLOTS, REPLICATED_WITHIN_S, "the database runs")
-        eventually_settled(hosts, everyone, hosts.placed(), version)
-    (database,) = databases(everyone)
-    hosts.eventually(lambda: ask_redis(database, "GET last") == "write", SETTLED_WITHIN_S, "the last write is there")
-    ask_redis(database, "INCR count")  # The failover must keep that.
-    check_that_it_works(hosts, everyone, is_replicated=is_replicated)
+        eventually_settled(hosts, everyone, shop, FIRST)
+    check_that_it_works(hosts, everyone)
 
 
 def helper_processes(host: Host) -> dict[int, str]:
@@ -230,15 +143,9 @@ def helper_processes(host: Host) -> dict[int, str]:
     return found
 
 
-def check_that_it_works(hosts: Cluster, everyone: Sequence[Host], *, is_replicated: bool) -> None:
+def check_that_it_works(hosts: Cluster, everyone: Sequence[Host]) -> None:
     assert versions(everyone[0]) == {__version__}
     deploy_blog(hosts, everyone, everyone[0], "after the upgrade")
-    if is_replicated:
-        fail_over_without_loss(hosts, everyone)
-
-
-def said(result: CommandResult) -> str:
-    return " ".join(f"{result.output} {result.talk}".split())
 
 
 def versions(host: Host) -> set[str]:
@@ -312,14 +219,11 @@ def deploy_blog(hosts: Cluster, everyone: Sequence[Host], deployer: Host, word: 
         reaches(hosts, asker, "blog", expected)
 
 
-def run_shop(
-    hosts: Cluster, release: Release, *, is_replicated: bool = False, sites: int = 3
-) -> tuple[list[Host], list[Placed]]:
+def run_shop(hosts: Cluster, release: Release, *, is_replicated: bool = False) -> tuple[list[Host], list[Placed]]:
     """Start three agents and deploy the shop. Return the hosts and the shop's containers."""
     with high_priority():
         everyone = hosts.start_agents(3, release=release)
     file = copy.deepcopy(SHOP)
-    file["services"]["site"]["deploy"]["replicas"] = sites
     if is_replicated:
         require_btrfs()
         file["services"]["database"]["x-gary"] = FAILOVER
@@ -329,11 +233,13 @@ def run_shop(
     return everyone, hosts.placed()
 
 
-def restart(host: Host, release: Release) -> None:
-    """Stop the host's agent and start it as ``release``, as an operator does for an upgrade."""
-    host.agent.stop()
+def restart_together(everyone: Sequence[Host]) -> None:
+    """Restart the agents as this version, in the order of ``gary setup``: the database's home exits first."""
+    (database,) = databases(everyone)
+    database.host.agent.stop()
+    in_parallel(lambda host: host.agent.stop(), [host for host in everyone if host is not database.host])
     with high_priority():
-        host.agent.start(release=release)
+        in_parallel(lambda host: host.agent.start(), everyone)
 
 
 def eventually_settled(hosts: Cluster, everyone: Sequence[Host], shop: Sequence[Placed], made_by: str = "") -> None:

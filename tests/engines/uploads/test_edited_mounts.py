@@ -1,4 +1,4 @@
-"""An edit in a large bind mount costs each host about the changed file, also beside the previous release."""
+"""An edit in a large bind mount costs each host about the changed file."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ import pytest
 
 from tests.benchmarks.edited_mount import HOSTS, Site, growth_mb, kept_bytes, received_bytes
 from tests.engines.hosts import Cluster, Host, cluster
-from tests.engines.releases import PREVIOUS, released
 from tests.engines.requirement import require_engines
 
 pytestmark = [pytest.mark.engine, pytest.mark.soak]
@@ -49,36 +48,3 @@ def test_edits_and_a_rollback_send_and_keep_about_the_changed_file() -> None:
         first.agent.gary("rollback", "site")
         assert (site.shown(), sent_mb() < SMALL_MB) == ({"b"}, True)
         wait_until_small(hosts, kept_mb)
-
-
-@pytest.mark.upgrade
-def test_the_previous_release_sends_and_gets_edits_and_runs_them_after_a_downgrade() -> None:
-    require_engines()
-    with cluster(2) as hosts:
-        hosts.start_agents(2)
-        new, old = hosts.hosts
-        old.agent.stop()
-        old.agent.start(release=released(PREVIOUS))
-        hosts.eventually(lambda: hosts.sees(old, hosts.hosts), WITHIN_S, "the nodes see each other")
-        site = Site(hosts, MEGABYTES)
-        site.deploy("a", new)
-        wait_until_listed(hosts, new)
-        kept_before = kept_bytes(new)
-        site.deploy("b", old)
-        site.deploy("c", new)
-        wait_until_small(hosts, lambda: (kept_bytes(new) - kept_before) / 10**6)
-
-        old.agent.stop()
-        for path in old.agent.directory.glob("content/*/*"):
-            path.unlink()
-        old.agent.start(release=released(PREVIOUS))
-        hosts.eventually(lambda: hosts.sees(old, hosts.hosts), WITHIN_S, "the nodes see each other")
-        old.agent.gary("rollback", "site")
-        assert site.shown() == {"b"}
-
-        old.agent.stop()
-        new.agent.stop()
-        new.docker("rm", "--force", new.running()[0].id)
-        new.machine.run(["rm", "-r", str(new.agent.directory / "files")])
-        new.agent.start(release=released(PREVIOUS))
-        hosts.eventually(lambda: new.running() and site.shown() == {"b"}, WITHIN_S, "it unpacks the current upload")

@@ -12,7 +12,7 @@ import pytest
 
 from gary.network.base import VirtualAddress, Wanted, router_of
 from gary.network.testing import BLOG, SHOP, container, network, part
-from tests.engines.releases import REPOSITORY, released
+from tests.engines.releases import PREVIOUS, REPOSITORY, released
 from tests.gary.network.hosts import PATIENCE_S, Place
 from tests.gary.network.published import FAR, NEAR, TO_FAR, TO_NEAR, Site, run_container, site
 
@@ -121,9 +121,9 @@ def test_after_a_flush_of_the_hosts_firewall_new_connections_work_and_open_ones_
 
 @pytest.mark.soak
 @pytest.mark.upgrade
-def test_connections_on_one_host_survive_an_upgrade_from_0_17_and_a_downgrade() -> None:
+def test_connections_on_one_host_survive_an_upgrade_from_the_last_release_and_the_way_back() -> None:
     with site() as place, contextlib.ExitStack() as stack:
-        former = released("0.17.0").directory
+        former = released(PREVIOUS).directory
         assert place.entry.agent.apply(Wanted()) == ""
         client, connections = run_container(place.entry, CLIENT), []
         for installed in (former, REPOSITORY, former, REPOSITORY):

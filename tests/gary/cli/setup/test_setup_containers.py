@@ -35,7 +35,7 @@ def test_a_container_that_does_not_stop_is_an_error(tmp_path, monkeypatch):
             engine.shutdown()
 
 
-@pytest.mark.parametrize("action", ["list", "stop"])
+@pytest.mark.parametrize("action", ["check", "stop"])
 def test_an_engine_that_does_not_answer_is_an_error_unless_the_host_has_none(tmp_path, monkeypatch, action):
     monkeypatch.chdir(tmp_path)
     container_probe.main(action, "unix://engine")

@@ -13,7 +13,7 @@ from gary import __version__
 from gary.cli.setup.facts import Agent, DeadNode, HostFacts, Port, parse_facts
 from gary.cli.setup.firewall_rules import firewall_rules
 from gary.cli.setup.peer_addresses import ELSEWHERE, choose_addresses
-from gary.cli.setup.plan import Wishes, check_versions, involved, leavers, plan
+from gary.cli.setup.plan import Wishes, absent_nodes, has_begun, involved, leavers, plan
 from gary.cli.setup.replacements import predecessors
 from gary.cli.setup.uninstalling import replicated_data_notes
 from gary.model.errors import CommandError
@@ -107,40 +107,52 @@ def test_a_supported_system_gets_a_supported_python(system, python):
     assert (steps(host)["a"][0], host.python) == ("install Docker", python)
 
 
-def upgrading(*hosts, unlisted=None):
-    """Return the hosts that are upgraded while they are stopped. ``unlisted``: the versions of other nodes."""
-    plans = plan(hosts, Wishes(may_upgrade=True))
-    check_versions(plans, {host.name: host.version for host in hosts} | (unlisted or {}))
-    return [name for name, planned in plans.items() if planned.upgrades_while_stopped]
+def member(name, version="0.18.0", peers="abc", **more):
+    agent = Agent(name, "one", "10.0.0.1", frozenset(peers) - {name}, names={peer: peer for peer in peers})
+    return running(name, version=version, agent=agent, **more)
 
 
-def member(name, version, **more):
-    return running(name, peers="x", version=version, **more)
+def stopped(name, version="0.18.0", **more):
+    return HostFacts(name, version=version, has_state=True, **more)
 
 
-def stopped(name, version):
-    return HostFacts(name, version=version, has_state=True)
+def restarting_together(*hosts):
+    plans = plan(hosts, Wishes(may_upgrade=True, accepts_problems=True))
+    return "".join(name for name, planned in plans.items() if planned.changes_format)
 
 
 @pytest.mark.parametrize(
-    ("hosts", "unlisted"),
+    "hosts",
     [
-        ([member("a", "0.16.0"), member("b", "0.16.0")], {}),
-        ([member("a", "0.16.0"), stopped("b", "0.16.0")], {}),
-        ([member("a", "0.16.0", is_chosen=False), HostFacts("new")], {}),
-        ([member("b", "0.17.0")], {"a": "0.16.0"}),
-        ([stopped("b", "0.2.0")], {"a": "0.16.0"}),
+        [member("a"), member("b")],
+        [member("a"), stopped("b")],
+        [member("a"), member("b"), member("c", is_chosen=False)],
+        [member("a"), member("b"), HostFacts("c")],
+        [member("c", peers="c", is_chosen=False), HostFacts("new")],
     ],
+    ids=["down", "down and stopped", "not listed", "reinstalled", "a new host"],
 )
-def test_no_host_is_set_up_beside_a_node_that_it_would_refuse(hosts, unlisted):
-    with pytest.raises(CommandError, match=r"only with 0\.17 or later, but a has 0\.16\.0") as refused:
-        upgrading(*hosts, unlisted=unlisted)
-    assert "upgrade to 0.17 first" in refused.value.hint
+def test_no_node_is_left_with_an_older_format(hosts):
+    hosts = [replace(host, agent=host.agent and replace(host.agent, deployments=("shop",))) for host in hosts]
+    with pytest.raises(CommandError, match="without c: the cluster has") as refused:
+        restarting_together(*hosts)
+    assert "gary expel" in refused.value.hint
 
 
-def test_old_agents_are_upgraded_if_all_are_stopped_or_only_one_is_left():
-    assert upgrading(stopped("a", "0.16.0"), stopped("b", "0.2.0"), stopped("c", __version__)) == ["a", "b"]
-    assert upgrading(member("a", "0.17.0"), member("b", "0.16.0"), unlisted={"c": "0.17.0", "down": ""}) == []
+def test_all_nodes_with_an_older_format_restart_together_also_if_they_are_stopped():
+    assert restarting_together(member("a"), member("b", "0.17.0"), stopped("c", "0.2.0")) == "abc"
+    assert restarting_together(member("a", peers="ab"), member("b", peers="ab")) == "ab"
+
+
+def test_an_interrupted_upgrade_continues_with_the_agents_that_are_still_old():
+    assert not has_begun([member("a"), member("b"), running("alone", has_new_package=True)])
+    assert has_begun([member("a"), member("b", has_new_package=True)])
+    assert has_begun([member("a"), stopped("b", __version__, has_new_package=True)])
+    assert restarting_together(member("a", __version__), member("b")) == "b"
+
+
+def test_a_node_is_absent_unless_its_host_answers():
+    assert absent_nodes([member("a", peers="abcd"), member("b", peers="abe"), stopped("c")]) == ["d", "e"]
 
 
 def test_hosts_leave_only_if_their_cluster_has_other_live_nodes():
@@ -171,6 +183,8 @@ def test_an_interrupted_installation_is_repeated():
     version = json.dumps({"version": __version__})
     assert parsed(package=f"installed {__version__}", version=version).version == __version__
     assert parsed(package=f"half-configured {__version__}", version=version).version == ""
+    old = parsed(package=f"half-configured {__version__}", version=json.dumps({"version": "0.18.0"}))
+    assert (old.version, old.has_new_package) == ("0.18.0", False)
 
 
 @given(st.dictionaries(st.sampled_from(list(BARE)), st.text() | st.sampled_from(["[1]", '{"node": 1}', "bind = 1"])))
@@ -251,7 +265,9 @@ def test_the_uninstall_plan_names_the_commands_for_the_replicated_data_that_stay
     ]
     host = parsed(
         version=json.dumps({"node": "a", "cluster": "one"}),
-        nodes=json.dumps({"nodes": [{"self": True, "node": "a", "status": "alive", "address": "10.0.0.1:7946"}]}),
+        nodes=json.dumps(
+            {"nodes": [{"self": True, "node": "a", "name": "a", "status": "alive", "address": "10.0.0.1:7946"}]}
+        ),
         ps=json.dumps({"deployments": [{"name": "shop"}, {"name": "copied"}]}),
         volumes=json.dumps({"stores": stores}),
     )

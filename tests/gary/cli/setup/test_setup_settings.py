@@ -9,7 +9,7 @@ import pytest
 from typer.testing import CliRunner
 
 from gary.cli.app import app
-from gary.cli.setup import session, setting_up
+from gary.cli.setup import host_package, session, setting_up
 from gary.cli.setup.progress import Steps
 from gary.config import resolve
 from gary.model.errors import CommandError, ErrorCode
@@ -62,7 +62,7 @@ def set_up(monkeypatch, tmp_path):
         return " ".join(output.split()), calls, written
 
     monkeypatch.setattr(setting_up, "check_ports", check_ports)
-    monkeypatch.setattr(setting_up, "own_code", bytes)
+    monkeypatch.setattr(host_package, "own_code", bytes)
     return run
 
 
