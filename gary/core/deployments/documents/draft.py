@@ -341,6 +341,7 @@ class Draft:
         assert status.node == self._node
         generations = map(str, (status.generation, status.replaces, status.before))
         fields = [*generations, status.stage, status.reason[:REASON_LENGTH_MAX], status.has_crashed, status.is_server]
+        fields.append(status.rollback_refusal[:REASON_LENGTH_MAX])
         self._writes[TRIALS, f"{status.node}/{status.slot}"] = pack(fields)
 
     def record_crash_loop(self, loop: CrashLoop) -> None:

@@ -260,7 +260,7 @@ def read_terminal_status(key: str, raw: bytes) -> TerminalStatus:
 def read_update_status(key: str, raw: bytes) -> UpdateStatus:
     node, _, slot = key.partition("/")
     generation, replaces, before, stage, reason, *more = unpack(raw)
-    marks = (each is True for each in more[:2])
+    has_crashed, is_server, refusal = (*more, None, None, None)[:3]
     generation, replaces, before = (Generation.parse(str(text)) for text in (generation, replaces, before))
     return UpdateStatus(
         _node(node),
@@ -270,7 +270,9 @@ def read_update_status(key: str, raw: bytes) -> UpdateStatus:
         before,
         UpdateStage(stage),
         str(reason)[:REASON_LENGTH_MAX],
-        *marks,
+        has_crashed is True,
+        is_server is True,
+        refusal[:REASON_LENGTH_MAX] if isinstance(refusal, str) else "",
     )
 
 

@@ -25,6 +25,7 @@ class UpdateStatus:
     ``replaces``: the generation of the old container on this node. ``before``: the last generation that ran
     successfully on the slot, which is the rollback target. ``has_crashed``: the new container has crashed, which fails
     the command whatever happens later. ``is_server``: it replaces a server, so it has failed if it finishes.
+    ``rollback_refusal``: why the checks of a deploy have refused the automatic rollback.
     """
 
     node: NodeId
@@ -36,6 +37,7 @@ class UpdateStatus:
     reason: str = ""
     has_crashed: bool = False
     is_server: bool = False
+    rollback_refusal: str = ""
 
 
 @dataclass(frozen=True, slots=True)
