@@ -15,7 +15,7 @@ import select
 import signal
 import socket
 import struct
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -34,7 +34,7 @@ _RECEIVE, _RESPOND, _CONTINUE = 0xC0502100, 0xC0182101, 1
 _NOTIFICATION, _RESPONSE = struct.Struct("=QI4xi12x8xQ32x"), struct.Struct("=Q12xI")
 
 _processes = multiprocessing.get_context("forkserver")
-_processes.set_forkserver_preload([__name__, "gary.daemon.backups.backup_jobs"])
+_processes.set_forkserver_preload([__name__, "gary.daemon.backups.backup_jobs", "gary.migration.state_directory"])
 
 
 async def is_killed_at(step: int, host: Host, *requests: IoRequest[Any], calls: Sequence[str] = ALL_CHANGES) -> bool:
@@ -58,6 +58,28 @@ async def is_killed_at(step: int, host: Host, *requests: IoRequest[Any], calls: 
     assert agent.exitcode == (-signal.SIGKILL if was_killed else 0)
     await host.restart()
     return was_killed
+
+
+def is_call_killed_at(step: int, function: Callable[..., object], *arguments: object, calls: Sequence[str]) -> bool:
+    """Like ``is_killed_at``, for a function that needs no host."""
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        (process := _processes.Process(target=_call, args=(theirs, calls, function, arguments))).start()
+        theirs.close()
+        _, (listener,), _, _ = socket.recv_fds(ours, 1, 1)
+    assert process.pid is not None
+    try:
+        return _count_steps(listener, process.pid, step)
+    finally:
+        process.kill()
+        os.close(listener)
+        process.join()
+
+
+def _call(parent: socket.socket, calls: Sequence[str], function: Callable[..., object], arguments: Any) -> None:
+    socket.send_fds(parent, [b"."], [listener := _stop_at(calls)])
+    os.close(listener)
+    function(*arguments)
 
 
 def _answer(
