@@ -6,7 +6,7 @@ import itertools
 
 import msgpack
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from crdt import Replica
@@ -98,10 +98,10 @@ def after(steps):
                     copy,
                     "promises",
                     f"{node}/web/{other}",
-                    [number, str(G1), 1, "healthy", True, False, [], "", *marks],
+                    [100 - number, str(G1), 1, "healthy", True, False, [], "", *marks],
                 )
             case "home":
-                write(copy, "homes", f"{node}/web/{other}", [number, number, ["data"], "host"])
+                write(copy, "homes", f"{node}/web/{other}", [100 - number, number, ["data"], "host"])
             case "break":
                 write(copy, "breaks", node, number)
             case "sync":
@@ -130,6 +130,8 @@ STEPS = st.lists(
 
 
 @given(STEPS)
+@example([("promise", 0, 1, []), ("sync", 1, 0, []), ("promise", 0, 1, MARKS)])
+@example([("promise", 0, 1, []), ("sync", 1, 0, []), ("compact", 1, 0, []), ("break", 0, 0, [])])
 def test_migrating_and_then_merging_gives_every_host_the_same_as_merging_first(steps):
     apart, together = after(steps), after(steps)
     converge(together, old_compaction)
