@@ -99,8 +99,9 @@ sed -E "1,/^.connect /{/^(CREATE ROLE|DROP ROLE IF EXISTS) \"?$PGUSER\"?;/d}" |
   psql -Xwq -v ON_ERROR_STOP=1 postgres""",
 )
 
-# MySQL reads its login file despite --no-defaults. Neither server can read /proc for a client.
-_MYSQL_CLIENT = r"""password=$(setting MARIADB_ROOT_PASSWORD MYSQL_ROOT_PASSWORD) tab=$(printf '\t')
+# MySQL reads its login file despite --no-defaults. Neither server reads /proc for a client, so is_own is less exact
+# than PostgreSQL's test, and find_server fails if several servers pass it.
+_MYSQL_CLIENT = r"""tab=$(printf '\t')
 forget MYSQL; forget MARIADB; forget LIBMYSQL
 export MYSQL_PWD="$password" MYSQL_TEST_LOGIN_FILE=/dev/null/none
 run() {
@@ -150,13 +151,13 @@ _KEEP_HEALTHCHECK = """copy() {
 _SCRIPTS: Final = {
     DumpRecipe.POSTGRES: _POSTGRES,
     DumpRecipe.MARIADB: _Scripts(
-        f"client=mariadb\n{_MYSQL_CLIENT}",
+        f"client=mariadb password=$(setting MARIADB_ROOT_PASSWORD MYSQL_ROOT_PASSWORD)\n{_MYSQL_CLIENT}",
         f"tablespaces='SELECT filename path FROM information_schema.innodb_sys_tablespaces'\n{_MYSQL_LOCATE}",
         f"run mariadb-dump {_MYSQL_DUMP}",
         _KEEP_HEALTHCHECK + _MYSQL_LOAD,
     ),
     DumpRecipe.MYSQL: _Scripts(
-        f"client=mysql\n{_MYSQL_CLIENT}",
+        f"client=mysql password=$(setting MYSQL_ROOT_PASSWORD)\n{_MYSQL_CLIENT}",
         f"tablespaces='SELECT file_name path FROM information_schema.files'\n{_MYSQL_LOCATE}",
         f"run mysqldump {_MYSQL_DUMP} --set-gtid-purged=OFF",
         "copy() { cat; }\n" + _MYSQL_LOAD,

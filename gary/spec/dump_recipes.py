@@ -10,10 +10,13 @@ from gary.spec.backups import DumpRecipe
 from gary.spec.model import Service
 
 _OFFICIAL_IMAGE = re.compile(rf"(?:docker\.io/)?(?:library/)?({'|'.join(DumpRecipe)})(?:[:@].*)?")
-_UNKNOWN_PASSWORDS = (
-    *("MARIADB_RANDOM_ROOT_PASSWORD", "MYSQL_RANDOM_ROOT_PASSWORD"),
-    *("MARIADB_ROOT_PASSWORD_HASH", "MARIADB_ROOT_PASSWORD_HASH_FILE"),
-)
+_UNKNOWN_PASSWORDS = {
+    DumpRecipe.MARIADB: (
+        *("MARIADB_RANDOM_ROOT_PASSWORD", "MYSQL_RANDOM_ROOT_PASSWORD"),
+        *("MARIADB_ROOT_PASSWORD_HASH", "MARIADB_ROOT_PASSWORD_HASH_FILE"),
+    ),
+    DumpRecipe.MYSQL: ("MYSQL_RANDOM_ROOT_PASSWORD",),
+}
 _NO_SOCKET = re.compile(r"""unix[_-]socket[_-]directories=(?:''|""|@[^,]*)?$""")
 _DEFAULT_DIRECTORIES = {
     DumpRecipe.POSTGRES: r"/var/lib/postgresql/(?:data|[0-9]+/docker)",
@@ -34,7 +37,7 @@ def recipe_obstacles(recipe: DumpRecipe, service: Service) -> Iterator[tuple[str
                 "Remove unix_socket_directories",
             )
     else:
-        for name in filter(variables.get, _UNKNOWN_PASSWORDS):
+        for name in filter(variables.get, _UNKNOWN_PASSWORDS[recipe]):
             password = f"{recipe.upper()}_ROOT_PASSWORD"
             hint = f"Replace it with {password} or {password}_FILE; an existing database needs root's present password"
             yield f"it logs in as root, and {name} hides that password", hint

@@ -58,6 +58,7 @@ def test_a_recipe_needs_no_health_check_and_is_stored_by_its_name(name: str) -> 
         ("mariadb", {"environment": {"MARIADB_ROOT_PASSWORD_HASH_FILE": "/hash"}}, "hides that password"),
         ("mariadb", {"environment": {"MARIADB_RANDOM_ROOT_PASSWORD": ""}}, ""),
         ("postgres", {"environment": {"MYSQL_RANDOM_ROOT_PASSWORD": "1", "PGHOST": "other"}}, ""),
+        ("mysql", {"environment": {"MARIADB_RANDOM_ROOT_PASSWORD": "1"}}, ""),
         ("mysql", {"image": "mariadb:11"}, "another kind of database"),
         ("postgres", {"image": "postgres:18"}, ""),
         ("postgres", {"command": "postgres -c unix_socket_directories=''"}, "no socket file"),

@@ -7,15 +7,15 @@ for each; do
 done
 set -- "$@" --user=nobody --datadir="$datadir" --skip-name-resolve
 mkdir -p -m 777 /run/mysqld
-cat > /bin/healthcheck.sh <<'SCRIPT'
+cat > /bin/healthcheck.sh <<SCRIPT
 #!/bin/sh
-[ "$(mariadb -u healthcheck "-p$(cat /var/lib/mysql/.password)" -Ne 'SELECT @@skip_networking')" = 0 ]
+[ "\$(mariadb -u healthcheck "-p\$(cat "$datadir/.password")" -Ne 'SELECT @@skip_networking')" = 0 ]
 SCRIPT
 chmod +x /bin/healthcheck.sh
 if [ ! -e "$datadir/mysql" ]; then
     mkdir -p "$datadir"
     chown nobody "$datadir"
-    cat /proc/sys/kernel/random/uuid > /var/lib/mysql/.password
+    cat /proc/sys/kernel/random/uuid > "$datadir/.password"
     {
         printf '%s;\n' 'CREATE DATABASE mysql' 'USE mysql' 'SET @auth_root_socket = NULL'
         for part in system_tables performance_tables system_tables_data sys_schema; do
@@ -26,7 +26,7 @@ if [ ! -e "$datadir/mysql" ]; then
     until mariadb --no-defaults $socket -e 'DO 1' 2> /dev/null; do sleep 0.2; done
     cat - /docker-entrypoint-initdb.d/*.sql <<SQL | mariadb --no-defaults $socket
 SET PASSWORD = PASSWORD('${MARIADB_ROOT_PASSWORD:-$(cat "$MARIADB_ROOT_PASSWORD_FILE")}');
-CREATE USER healthcheck@localhost IDENTIFIED BY '$(cat /var/lib/mysql/.password)';
+CREATE USER healthcheck@localhost IDENTIFIED BY '$(cat "$datadir/.password")';
 CREATE DATABASE $MARIADB_DATABASE;
 USE $MARIADB_DATABASE;
 SQL
