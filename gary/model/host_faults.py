@@ -81,7 +81,7 @@ class HostFault(Enum):
 class Overload(Enum):
     """A resource that a host has recently run out of. Unlike a fault it moves nothing, because the load would follow.
 
-    ``code`` is sent in the list of the faults, where older nodes ignore it.
+    ``code`` is sent in the list of the faults.
     """
 
     OUT_OF_MEMORY = (

@@ -45,7 +45,7 @@ class ImageMissing(RuntimeFailure):
 class RegistryTrouble(StrEnum):
     """The kinds of registry errors. Each value is part of the message of a ``RegistryFailure``.
 
-    Only the message is sent to other nodes, and released versions search it for these values. They must not change.
+    Only the message is sent to other nodes, which search it for these values. They must not change within a format.
     """
 
     OUT_OF_REACH = "the registry is out of reach"

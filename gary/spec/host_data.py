@@ -230,7 +230,7 @@ def users_of_data(spec: Spec) -> Iterator[tuple[str, set[str]]]:
 def _users_of_selected(spec: Spec) -> Iterator[tuple[Mount, set[str]]]:
     """Yield the services that mount all or a part of each mount in ``include_data`` and ``exclude_data``.
 
-    Other absolute paths are shared only if they are equal, as in Gary 0.14.
+    Other absolute paths are shared only if they are equal.
     """
     services = [service for service in spec.services if service.mode is Mode.REPLICATED]
     if not any(service.include_data or service.exclude_data for service in services):

@@ -28,7 +28,7 @@ def hash_modes(listing: Mapping[str, str]) -> str:
 
 
 def modes_of(mount: Mount) -> str:
-    """Return the hash of the modes in a mount's upload. It is empty if Gary 0.17 has made that."""
+    """Return the hash of the modes in a mount's upload. It is empty if the upload has not recorded them."""
     return next((word for word in mount.replaces if word.startswith(MODES)), "")
 
 

@@ -41,7 +41,7 @@ MIGRATIONS = (
     CREATE INDEX change_of_deployment ON change (deployment);
     CREATE TABLE damaged (kind TEXT, key TEXT, value BLOB);
     """,
-    # Set by versions that check the required format before they write a record. Gary 0.1 does neither.
+    # Set by agents that check the required format before they write a record; see ``_GUARD``.
     """
     ALTER TABLE record ADD COLUMN checked INTEGER;
     """,
@@ -57,7 +57,7 @@ _GUARD = f"""
     CREATE TRIGGER guard BEFORE INSERT ON record WHEN NEW.checked IS NULL
     BEGIN SELECT RAISE(ABORT, 'a later version of Gary has written here what this one cannot read; {ADVICE}'); END
 """
-"""A trigger that locks out Gary 0.1, which writes records first at startup and exits with this message if that fails.
+"""A trigger that locks out an agent that does not check the format. It exits with this message at its first write.
 
 The message is stored in the database file.
 """
@@ -221,7 +221,7 @@ def _put(connection: sqlite3.Connection, kind: str, key: str, value: bytes) -> N
 
 
 def _need(connection: sqlite3.Connection, format: int) -> None:
-    """Store the minimum ``format``, and add or remove the trigger that stops Gary 0.1 from using the file."""
+    """Store the minimum ``format``, and add or remove ``_GUARD``."""
     _put(connection, *_NEEDED, str(format).encode())
     connection.execute("DROP TRIGGER IF EXISTS guard")
     if format > FIRST:

@@ -148,7 +148,7 @@ def begin(sock: socket.socket, ticket: Ticket, key: str, timeout_s: float, **fea
     """Start a transfer session on a connected socket: check the greeting, start TLS and present the ticket.
 
     Takes ownership of ``sock``. ``key`` identifies the image or file, and ``timeout_s`` is the socket timeout.
-    ``features`` tell the server what this client supports or already has. An older server ignores them.
+    ``features`` tell the server what this client supports or already has.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_3

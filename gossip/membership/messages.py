@@ -105,7 +105,7 @@ class Nack:
 class Buckets:
     """Step 1 of a membership state sync (anti-entropy): the sender's hash for each bucket of node ids.
 
-    ``short_hashes``: see ``Digest``. A small cluster leaves them out, and Gary 0.17 ignores them.
+    ``short_hashes``: see ``Digest``. A small cluster leaves them out.
     """
 
     hashes: tuple[int, ...]

@@ -74,7 +74,7 @@ class ImageWait(Checker):
 
 
 class SameImage(Checker):
-    """Checks that all replicas run the same image, even if it is not pinned, as in a cluster with Gary 0.1 agents."""
+    """Checks that all replicas run the same image, even if it is not pinned."""
 
     name = "same image"
     about = "all replicas of a service run the same image, the one that was pinned"

@@ -36,17 +36,11 @@ class FenceWorkers:
         self.handlers: dict[type, Callable[[Host, Any], Steps[object]]] = {
             ChangeFences: self._change_all,
             FreezeContainer: self._freeze,
-            **dict.fromkeys((PrepareLease, ActivateLease, CloseFence, RemoveFence), self._change),  # From Gary 0.14.
         }
 
     def watch(self, see: Callable[[Host], None]) -> None:
         """Call ``see(host)`` each time one of the host's fences has changed."""
         self._watching.append(see)
-
-    def _change(self, host: Host, request: FenceRequest) -> Steps[None]:
-        (error,) = yield from self._change_all(host, ChangeFences((request,)))
-        if error:
-            raise ContentFailed(error)
 
     def _change_all(self, host: Host, batch: ChangeFences) -> Steps[tuple[str, ...]]:
         yield NFT_S + host.late_s / 2
@@ -60,7 +54,7 @@ class FenceWorkers:
         yield FREEZE_S + host.late_s / 2
         if host.engine.is_down or host.engine_hangs:
             raise ContentFailed("the engine is down")
-        if getattr(request, "only_suspension", False):  # Releases before 0.18 have no such field.
+        if request.only_suspension:
             return host.engine.set_suspended(request.container_id, is_suspended=request.is_frozen)
         return host.engine.set_frozen(request.container_id, self._clock.now, is_frozen=request.is_frozen)
 

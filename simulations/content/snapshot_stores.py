@@ -271,7 +271,7 @@ class SnapshotStores:
         placed = {key: runs for key, runs in live.contents.items() if names[key] not in request.kept}
         if users_of(host, placed, self._clock.now):
             raise ContentFailed("a container uses the destination")
-        for key in live.contents if request.owned else ():  # Gary 0.14 names nothing, and exports everything.
+        for key in live.contents:
             is_owned = any(is_within(names[key], owned) for owned in request.owned)
             if not is_owned and (key in data.contents or not key.startswith(own)):
                 raise ContentFailed(f"cannot export {key}")

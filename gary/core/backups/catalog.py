@@ -6,7 +6,7 @@ or counted by retention.
 
 A wrong clock must not change the order of backups. So the tag ``started`` is the Unix time, raised above every earlier
 value in the document and the repository. It can therefore lie in the future, and listings and retention use the
-manifest's tag ``date`` instead. Manifests of Gary 0.16 and earlier lack it, and are dated by the lower of ``started``
+manifest's tag ``date`` instead. A manifest without that tag is dated by the lower of ``started``
 and restic's own time.
 """
 
@@ -180,7 +180,7 @@ def name_of(snapshot: ResticSnapshot) -> BackupName | None:
 
 
 def _date_s(name: BackupName, manifest: ResticSnapshot) -> int:
-    """Up to Gary 0.16, a manifest has no ``date`` tag, and only restic has recorded the time on the clock."""
+    """Without a ``date`` tag, only restic has recorded the time on the clock."""
     known = (name.started_s, _number(_tags(manifest).get("date", "")), manifest.time_s)
     return min(time_s for time_s in known if time_s is not None)
 

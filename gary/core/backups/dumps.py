@@ -43,7 +43,7 @@ def small_dumps(
 def load_command(state: State, slot: Slot) -> tuple[str, ...] | DumpRecipe:
     """Return the command that loads the slot's dump, which is empty if it has none.
 
-    Backups have the command that the guide of Gary 0.16 gave for PostgreSQL, and nobody can edit it there. With the
+    A backup may have a plain ``pg_restore`` command for PostgreSQL, and nobody can edit it there. With the
     official image, it must also wait for the final server, and replace what the init scripts have created.
     """
     method = method_of(state, slot)

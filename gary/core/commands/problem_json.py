@@ -29,7 +29,7 @@ Labels = tuple[tuple[str, str], ...]
 def verdict(here: CommandedNode, deployment: Deployment, surveys: Sequence[Survey] = ()) -> Verdict:
     """Return the deployment's verdict and its first problems. ``surveys`` adds what only other members know.
 
-    Released clients take every entry of ``problems`` for a cause of ``degraded``, so the rest is in ``other_problems``.
+    ``problems`` has only the causes of ``degraded``, and the rest is in ``other_problems``.
     """
     state, names = deployment.state, _names(here, deployment)
     found = _problems(here, deployment, surveys)

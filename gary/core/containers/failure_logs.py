@@ -42,7 +42,7 @@ class Failure:
 
     ``run`` identifies one run of one container. ``generation`` and ``fingerprint`` come from the container's labels.
     ``at_s`` is the Unix time when this node noticed the failure. ``check_output`` is the output of the failed health
-    check. ``times_ns`` has the Unix time of each line, or 0 if it is unknown. Older records have none.
+    check. ``times_ns`` has the Unix time of each line, or 0 if it is unknown. A record may have none.
     """
 
     run: str

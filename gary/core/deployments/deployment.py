@@ -139,7 +139,7 @@ class Deployment:
 
     @property
     def unwritten(self) -> int:
-        """The number of writes that are not on disk yet. The simulator reads this name in released versions too."""
+        """The number of writes that are not on disk yet."""
         return self.sync.unwritten
 
     @property

@@ -56,7 +56,7 @@ def publish(group: Participant, witness: NodeId = "", takeover: Takeover | None 
 
 
 def _stored(group: Participant, before: GroupEntry | None) -> set[str]:
-    """Return the volumes and paths in the store. For one of Gary 0.14, the spec or the home records tell."""
+    """Return the volumes and paths in the store. If they are not recorded, the spec or the home records tell."""
     state, spec = group.state, group.spec
     is_active = before is not None and not before.record.is_ended
     if group.voter.is_home and group.saved.sources is not None:

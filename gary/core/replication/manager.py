@@ -219,7 +219,7 @@ class ReplicationManager:
         return any(local.voter.live is not None or local.durable.voter.live is not None for local in former)
 
     def _may_export(self, deployment: DeploymentId, group: Group) -> bool:
-        """Gary 0.14 gave nested paths separate stores. The outer one goes first, or it would set the inner aside."""
+        """Nested paths may have separate stores. The outer one goes first, or it would set the inner aside."""
         former = (g for g in self.groups(deployment).values() if g.local.spec is None and not g.home.export_conflict)
         stored = [each.local.sources or () for each in former]
 

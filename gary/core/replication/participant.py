@@ -337,7 +337,7 @@ class Participant:
     def note_owned(self) -> None:
         """Store which data the specs give the group, because its export may come after they are discarded.
 
-        Gary 0.14 has not stored that, so the home records stand in for the specs from before the upgrade.
+        If nothing is stored yet, the home records stand in for the earlier specs.
         """
         state, slots, before = self.state, self.data_slots, self.saved.owned
         if not self.saved.has_store or self._noted_specs == (seen := (frozenset(state.specs), slots)):

@@ -63,7 +63,7 @@ class RemovedGroup:
         return {self.saved.store.name, *(self.saved.slots or named)}
 
     def owned(self, homes: Sequence[HomeRecord]) -> frozenset[str]:
-        """Return what the export may replace. For a store of Gary 0.14, only the retained ``homes`` tell."""
+        """Return what the export may replace. If that is not stored, only the retained ``homes`` tell."""
         if self.saved.owned:
             return frozenset(self.saved.owned)
         sources = [source for home in homes if home.slot in self.slots for source in home.sources]

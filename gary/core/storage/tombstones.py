@@ -68,7 +68,7 @@ class Tombstones:
         return put_sets(_USES + deployment, uses)
 
     def uses(self, deployment: DeploymentId) -> tuple[frozenset[str], set[str], frozenset[str]]:
-        """Return the noted digests, the instances that Gary 0.17 has removed since, and the noted creators."""
+        """Return the noted digests, the instances that were removed without a note, and the noted creators."""
         uses = self._uses.get(deployment, _Uses())
         return uses.instances, set(self.instances(deployment)) - uses.tombstones, uses.creators
 

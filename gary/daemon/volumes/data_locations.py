@@ -188,7 +188,7 @@ class DataLocator:
                         raise DataError(f"{service.name} mounts {path}, which is missing")
 
     def _anonymous_volume(self, owner: DataOwner, mount: DataMount, found: str) -> str:
-        # A volume of Gary 0.1 has no labels, so only ``found`` names it after its container and the agent have stopped.
+        # If a volume has no labels, only ``found`` names it after its container and the agent have stopped.
         slot = VolumeLabels(owner.deployment, mount.slot, owner.node)
         name = self.storage.anonymous.get(slot, {}).get(mount.name)
         if (

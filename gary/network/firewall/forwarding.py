@@ -10,7 +10,6 @@ iptables.
 
 from __future__ import annotations
 
-import re
 import shutil
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -31,11 +30,9 @@ class Forwarding:
     """The desired iptables forwarding rules of one agent.
 
     ``chain`` is the name of the agent's chain. ``matches`` are the packets to accept, in the syntax of ``iptables -S``.
-    ``router`` is the address for which Gary 0.2 put a rule at the top of ``FORWARD``. That old rule is removed.
     """
 
     chain: str
-    router: str
     matches: tuple[str, ...] = ()
 
 
@@ -84,8 +81,7 @@ async def _update(program: str, wanted: Forwarding, listed: Sequence[str]) -> No
 def changes(listed: Sequence[str], wanted: Forwarding) -> list[str]:
     """Return the ``iptables-restore --noflush`` lines that turn the rules listed by ``iptables -S`` into ``wanted``."""
     jump, forward = f"-j {wanted.chain}", _rules_of("FORWARD", listed)
-    outdated = re.compile(rf"-m conntrack --ctreplsrc {re.escape(wanted.router)}(/32)? -j ACCEPT")
-    ours = [rule for rule in forward if rule == jump or outdated.fullmatch(rule)]
+    ours = [rule for rule in forward if rule == jump]
     others = [rule for rule in forward if rule not in ours]
     removals = [f"-D FORWARD {rule}" for rule in ours]
     reset = f":{wanted.chain} - [0:0]"

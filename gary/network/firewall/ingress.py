@@ -200,7 +200,7 @@ class HostIngress:
         await forward(self._forwarding([*veth_matches, *(f"-i {name} -o {name}" for name in self._bridges)]))
 
     def _forwarding(self, matches: Sequence[str]) -> Forwarding:
-        return Forwarding(f"{self._table.upper()}-INGRESS", str(self.router.ip), tuple(matches))
+        return Forwarding(f"{self._table.upper()}-INGRESS", tuple(matches))
 
     async def _set_table(self) -> None:
         text = rules(self._table, self.device, self._destination, self._mtu, self._targets)

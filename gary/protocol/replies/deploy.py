@@ -141,7 +141,7 @@ class RemoveReply(TypedDict):
 
 
 class GenerationOrigin(TypedDict):
-    """``action`` is None if an older version of Gary has not recorded it."""
+    """``action`` is None if it was not recorded."""
 
     at: float
     action: str | None

@@ -117,7 +117,7 @@ def engine_labels(name: str, labels: Labels) -> dict[str, str]:
 
 
 def _public_labels(request: StartRequest) -> dict[str, str]:
-    """The documented labels, for the user's own tools. Gary never reads them: containers from before 0.18 lack them."""
+    """The documented labels, for the user's own tools. Gary never reads them, because a container may lack them."""
     service, _, replica = request.labels.slot.partition("/")
     return {"gary.application": request.application, "gary.service": service, "gary.replica": replica}
 

@@ -183,7 +183,7 @@ class DockerImages:
     async def _exportable_config_digest(self, found: FoundImage, image: Image) -> str:
         """Return the digest of the image's configuration, or an empty string if the engine cannot export the image.
 
-        An image that Gary 0.2 pulled may lack layers and so cannot be exported.
+        A pulled image may lack layers, and then cannot be exported.
         """
         exportable_id, id = await self._in_thread(lambda: self._engine.exportable(found.inspected, image.platform))
         return id if exportable_id == found.inspected["Id"] else ""

@@ -50,7 +50,7 @@ class Inventory:
         self.runs: dict[str, tuple[float, float]] = {}
         """On the engine's clock: a time between a container's last two runs, and the start of its last run."""
         self.previous_volumes: dict[VolumeLabels, dict[str, str]] = {}
-        """The anonymous volumes of each slot's previous container, by mount path. Gary 0.1 did not label them."""
+        """The anonymous volumes of each slot's previous container, by mount path. They may have no labels."""
         self.has_data = False
         """Whether a container of Gary has had a writable mount. Until then, other containers do not matter."""
         self.poll_is_due = asyncio.Event()
@@ -191,7 +191,7 @@ class Inventory:
     def has_wrong_volumes(self, container: Container) -> bool:
         """Whether a container that has never run has other anonymous volumes than the replica's previous container.
 
-        This happens if Gary 0.1 created it, because that version gives a replacement container new volumes.
+        This happens if the engine has created its volumes, because it gives each container new ones.
         """
         mounted = dict(self.details[container.id].anonymous_volumes)
         left = self.previous_volumes.get(container.labels.of_volumes, {})

@@ -108,7 +108,7 @@ class DockerVolumeStore:
             except EngineUnavailable:
                 if not attempts_left:
                     raise
-                # A hold of Gary 0.14 cannot start.
+                # An existing hold may be unable to start.
                 await self._connection.attempt("DELETE", f"containers/{name}", 404, 409)
             else:
                 return

@@ -1,7 +1,7 @@
 """Chooses the Docker volumes for a container, and determines the owners of existing volumes. No IO.
 
 Every volume is created before its container and mounted by name. That way it has labels on Podman too, which drops the
-labels of a container's mounts. It also survives ``docker rm -v``, which is how Gary 0.1 removes containers.
+labels of a container's mounts. It also survives ``docker rm -v``.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ ADOPTION_PREFIX: Final = "gary.adopted."
 """A volume's labels cannot change. So an empty volume with this prefix has those of one that Compose has created."""
 _OWNER_OPTION: Final = re.compile(r"o=uid=\d+,gid=\d+|[UG]ID=\d+")
 """The options that Podman reports for a volume with a given owner. Such a volume is a plain directory."""
-_NAMED_BY_0_1: Final = re.compile(r"([a-z0-9][a-z0-9-]*)_[a-zA-Z0-9]")
+_NAMED_AFTER_APPLICATION: Final = re.compile(r"([a-z0-9][a-z0-9-]*)_[a-zA-Z0-9]")
 
 Entry = Mapping[str, Any]
 """The engine's JSON description of one volume or container."""
@@ -163,8 +163,8 @@ def reusable_volumes(
     """Return the existing anonymous volumes that a replica's new container should reuse, by mount path.
 
     In order of preference, they come from the running container, from the last container that ran, or from the newest
-    volumes with the replica's labels. A container that never ran comes last, because Gary 0.1 gives a replacement
-    container new volumes. The volumes of a container that the user renamed are not reused, or two containers would
+    volumes with the replica's labels. A container that never ran comes last, because it may have
+    new, empty volumes. The volumes of a container that the user renamed are not reused, or two containers would
     write to them.
     """
     read = [(summary_of(entry), anonymous_mounts(entry)) for entry in containers]
@@ -215,7 +215,7 @@ def parse_volumes(
 ) -> tuple[Volume, ...]:
     """Parse the engine's volumes with their owners, sorted by name. ``containers`` are all containers of the engine.
 
-    Gary 0.1 did not label volumes. Those are recognized by their names, or by the Gary containers that mount them.
+    Volumes without labels are recognized by their names, or by the Gary containers that mount them.
     """
     users: dict[str, list[tuple[VolumeLabels | None, str]]] = {}
     for entry in containers:
@@ -235,7 +235,7 @@ def _parse_volume(volume: Entry, users: Sequence[tuple[VolumeLabels | None, str]
     labels, target, application = owner_of(volume), _target_of(volume), str(raw_labels.get(LABEL_APPLICATION) or "")
     if labels is None:
         labels, target = next((user for user in users if user[0] is not None), (None, ""))
-        named = None if raw_labels or is_anonymous(name) else _NAMED_BY_0_1.match(name)
+        named = None if raw_labels or is_anonymous(name) else _NAMED_AFTER_APPLICATION.match(name)
         application = named[1] if named else ""
     return Volume(name, labels, application, target, is_anonymous(name), bool(users), sizes.get(name))
 

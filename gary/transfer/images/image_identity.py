@@ -101,7 +101,7 @@ def _suffixes(image: Image) -> tuple[str, ...]:
 def held_names(image: Image, holder: str) -> list[str]:
     """Return the tags that protect a user's image: ``gary.local/held/89abcdef/web:1.2-amd64-0123456789abcdef``.
 
-    Gary adds the first one, and Gary 0.15 the last. ``holder`` distinguishes agents that share an engine.
+    Gary adds the first one, and removes any of them. ``holder`` distinguishes agents that share an engine.
     """
     return [f"{HELD_PREFIX}{holder}/{name.removeprefix(OWN_PREFIX)}" for name in own_names(image)]
 

@@ -1,7 +1,7 @@
 """List the pieces of a deployment's large uploads, and store its earlier ones as deltas against newer ones.
 
-The uploads of the current version stay whole, so that backups can link them and Gary 0.17 can read them. A delta's base
-is always whole. Each step leaves every blob readable, so the agent may be killed at any time.
+The uploads of the current version stay whole, so that backups can link them. A delta's base is always whole. Each step
+leaves every blob readable, so the agent may be killed at any time.
 """
 
 from __future__ import annotations

@@ -35,7 +35,7 @@ class Origin:
     """What an export needs to know about a mount, even if its service was renamed or removed.
 
     ``node`` has created it, or imported it from its ``volume``. ``owner_offset`` is that of ``FoundData``.
-    ``key``: a named volume's key in the Compose file; empty if it is external, and None from before Gary 0.16. The
+    ``key``: a named volume's key in the Compose file; empty if it is external, and None if it is unknown. The
     other fields are those of the service's ``Mount``.
     """
 

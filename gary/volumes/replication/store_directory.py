@@ -464,7 +464,7 @@ def _read(subvolume: Path) -> SnapshotRecord | None:
         status = path.lstat()
         if not stat.S_ISREG(status.st_mode) or status.st_size > _RECORD_BYTES_MAX:
             return None
-        found = {"shared_bytes": 0, **json.loads(path.read_bytes())}  # Gary 0.14 did not write it.
+        found = {"shared_bytes": 0, **json.loads(path.read_bytes())}
         values = {field.name: found[field.name] for field in fields(SnapshotRecord)}
     except (FileNotFoundError, ValueError, KeyError, TypeError, RecursionError):
         return None

@@ -10,7 +10,7 @@ import pytest
 from gary.network.base import NetworkFailed
 from gary.network.firewall.forwarding import Forwarding, changes, forward
 
-WANTED = Forwarding("GARY-INGRESS", "198.18.0.1", ("-o garyh",))
+WANTED = Forwarding("GARY-INGRESS", ("-o garyh",))
 CHAIN = ["-N GARY-INGRESS", "-A GARY-INGRESS -o garyh -j ACCEPT"]
 JUMP = "-j GARY-INGRESS"
 
@@ -35,9 +35,8 @@ def test_docker_user_is_passed_once_whether_docker_jumps_to_it_or_not() -> None:
 
 
 def test_without_ports_only_this_agents_rules_are_removed() -> None:
-    ours, theirs = (f"-m conntrack --ctreplsrc 198.18.0.{end} -j ACCEPT" for end in (1, 11))
     nothing = replace(WANTED, matches=())
-    assert changes(listed(ours, theirs), nothing) == [f"-D FORWARD {ours}"]
+    assert changes(listed("-j GARY-7947-INGRESS"), nothing) == []
     assert changes([*listed(JUMP), *CHAIN], nothing)[-2:] == [f"-D FORWARD {JUMP}", "-X GARY-INGRESS"]
 
 

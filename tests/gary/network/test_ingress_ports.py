@@ -17,7 +17,6 @@ from tests.gary.network.published import FAR, NEAR, WEB, Site, echoes, seconds_u
 pytestmark = pytest.mark.engine
 
 DOCKER_STARTS = "iptables -N DOCKER-USER; iptables -I FORWARD -j DOCKER-USER"
-OLD_RULE = "FORWARD -m conntrack --ctreplsrc 198.19.148.217 -j ACCEPT"
 
 
 @pytest.fixture
@@ -27,8 +26,8 @@ def made() -> Iterator[Site]:
 
 
 @pytest.mark.soak
-def test_the_rules_that_operators_write_apply_also_on_an_upgraded_host(made: Site) -> None:
-    made.shell(f"{DOCKER_STARTS}; iptables -I {OLD_RULE}; iptables -A FORWARD -j REJECT")
+def test_the_rules_that_operators_write_apply(made: Site) -> None:
+    made.shell(f"{DOCKER_STARTS}; iptables -A FORWARD -j REJECT")
     made.publish(*WEB)
     assert made.answers(8080)
     assert made.answers(8081)

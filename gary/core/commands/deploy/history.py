@@ -60,7 +60,7 @@ async def generations(here: CommandedNode, command: Command, deployment: Deploym
 
 
 def _origin(here: CommandedNode, state: State, generation: Generation, before: Generation | None) -> GenerationOrigin:
-    """Return when, why and how ``generation`` came about. Older versions of Gary have left only its spec."""
+    """Return when, why and how ``generation`` came about. A generation without a record has only its spec."""
     if (record := state.history.get(generation)) is not None:
         cause, rows = record.cause, _change_rows(record.changes)
         return {

@@ -91,7 +91,7 @@ async def export(here: ExportingNode, command: Command) -> ExportLeftDataReply:
     with _changing(here, id), failing_as(ErrorCode.CONFLICT, prefix, hint):
         homes = here.retained_data.of(id)
         groups = [group for group in await _groups(here, id) if group.saved.store.group in wanted]
-        # Gary 0.14 gave nested paths separate stores. The outer one goes first, or it would set the inner aside.
+        # Nested paths may have separate stores. The outer one goes first, or it would set the inner aside.
         groups.sort(key=lambda group: (_shortest_path(group, homes), slot_order(group.saved.store.name)))
         done, skipped, renamed = list[RemovedGroup](), [], []
         for group in groups:

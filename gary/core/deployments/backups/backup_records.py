@@ -149,14 +149,14 @@ def _check(trailing: Sequence[object]) -> RepositoryCheck:
             0 <= value < 2**36 for value in (number, passed, at_s)
         ):
             return RepositoryCheck(number, passed, at_s, damage)
-    return RepositoryCheck()  # Gary 0.14 makes no checks.
+    return RepositoryCheck()
 
 
 def _with_dates(record: BackupRecord, trailing: Sequence[object]) -> BackupRecord:
     match trailing:
         case [[int(ahead_s), int(good_s), *_], *_] if 0 <= ahead_s <= record.at_s and 0 <= good_s <= record.good_at_s:
             return replace(record, ahead_s=ahead_s, good_ahead_s=good_s)
-    return record  # Gary 0.16 does not write them.
+    return record
 
 
 def encode_restore(record: RestoreRecord) -> list[object]:
@@ -186,7 +186,7 @@ def _repeats(trailing: Sequence[object]) -> tuple[tuple[Slot, ...], tuple[str, .
     match trailing:
         case [[[*repeated], [*partial], *_], *_]:
             return tuple(map(str, repeated)), tuple(map(str, partial))
-    return (), ()  # Gary 0.16 repeats no load.
+    return (), ()
 
 
 def _with_steps(record: RestoreRecord, trailing: Sequence[object]) -> RestoreRecord:
@@ -195,7 +195,7 @@ def _with_steps(record: RestoreRecord, trailing: Sequence[object]) -> RestoreRec
             indexes = tuple(index for index in staged if isinstance(index, int))
             record = replace(record, unused=tuple(map(str, unused)), loaded=tuple(map(str, loaded)))
             return replace(record, copy=copy, staged=indexes, kept=tuple(map(_kept_state, kept)))
-    return record  # Gary 0.17 does not write them.
+    return record
 
 
 def _kept_state(fields: object) -> KeptState:

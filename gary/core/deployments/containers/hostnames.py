@@ -4,8 +4,8 @@ Each new container of the slot gets the hostname that the document records. The 
 
 - The slot's container. What it has is always right, so an upgrade restarts nothing.
 - A take-over, a restore, or the records of a removed deployment (``retained_data``).
-- The node that claims a slot without a record. Gary 0.15 and older record nothing, so it derives the name that they
-  gave the last container. A new slot gets a name without a node in it, such as ``shop-db-1``.
+- The node that claims a slot without a record. If the slot has run, the node derives the name of its last
+  container. A new slot gets a name without a node in it, such as ``shop-db-1``.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ def assume_hostname(state: State, node: NodeId, slot: Slot, draft: Draft) -> Non
     elif state.data.has_data(slot):
         name = compose_name(state.name, slot)
     else:
-        return  # Without a home record, nothing tells whether an older version has left data on this host.
+        return  # Without a home record, nothing tells whether the slot has left data on this host.
     draft.record_hostname(HostnameRecord(node, slot, ASSUMED, default_host_name(name)))
 
 

@@ -39,7 +39,7 @@ def has_last_host(service: Service) -> bool:
 
 
 def last_record(state: State, slot: Slot) -> RunRecord | None:
-    """Return the record of the slot's last host. Gary 0.17 records no tenure, so its runs count instead."""
+    """Return the record of the slot's last host. In a record without a tenure, the runs count instead."""
     records = (record for record in state.runs_by_slot.get(slot, ()) if record.tenure or record.runs)
     return max(records, key=_order, default=None)
 

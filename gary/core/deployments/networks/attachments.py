@@ -30,7 +30,7 @@ from gary.spec import DEFAULT_NETWORK, Mode, RestartCondition, RuntimeName, Serv
 from gary.spec.isolation import is_isolated
 
 UNATTACHED: Final = "none"
-"""The label of a container that was created on a host without private networks. Gary 0.17 left it empty."""
+"""The label of a container that was created on a host without private networks."""
 
 
 @dataclass(frozen=True, slots=True)

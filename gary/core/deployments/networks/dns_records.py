@@ -187,7 +187,7 @@ def promised_host_names(state: State, view: ClusterView, network: str, addresses
             if service is None or address is None or network not in networks_of(service):
                 continue
             names = [host_name(state.name, promise.slot, promise.node, service, version(service), view)]
-            # A container that Gary 0.15 or older created has the first name, so both are listed.
+            # A container from before its hostname was recorded has the first name, so both are listed.
             kept = kept_hostname(state, promise.slot, service).lower()
             if kept and kept not in names and not is_second_copy(state, view, promise.slot, promise):
                 names.append(kept)

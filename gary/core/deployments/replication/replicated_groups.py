@@ -103,7 +103,7 @@ def _has_joined(service: Service) -> bool:
 def stored_sources(state: State, entry: GroupEntry) -> set[str]:
     """Return the volumes and paths in a group's store. An elected home may not have seen the last entry before its own.
 
-    Gary 0.14 does not record them.
+    The result is empty if no entry has recorded them.
     """
     same = (each for each in state.groups if (each.group, each.record.term[:2]) == (entry.group, entry.record.term[:2]))
     return {source for each in same for source in each.sources or ()}

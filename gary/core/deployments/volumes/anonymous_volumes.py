@@ -132,7 +132,7 @@ def _adopt(here: MemberNode, state: State, draft: Draft, slot: Slot) -> None:
 
 
 def _keep_homes(here: MemberNode, state: State, draft: Draft) -> None:
-    """Cover the ways in which data gets to a node without a home record: through Gary 0.16, or in another's group."""
+    """Cover the ways in which data gets to a node without a home record: while it is stopped, or in another's group."""
     for slot in sorted(state.data.bound_by_adoption):
         home = home_of(state, slot)
         if home != here.node:
@@ -142,7 +142,7 @@ def _keep_homes(here: MemberNode, state: State, draft: Draft) -> None:
         elif target := _target_of_finished_move(state, here.node, slot):
             draft.move(MoveOrder(slot, state.data.next_turn(slot), target))
         elif (here.node, slot) in state.releases:
-            draft.cancel_release(slot)  # The slot is back, and older members would not wait for it.
+            draft.cancel_release(slot)  # The slot is back.
 
 
 def _is_in_store_of(state: State, node: NodeId, slot: Slot) -> bool:

@@ -95,7 +95,7 @@ class SlotData:
 
     @cached_property
     def bound_by_adoption(self) -> frozenset[Slot]:
-        """The ``adopted`` slots that have a home node for no other reason. Gary 0.16 takes them for stateless."""
+        """The ``adopted`` slots that have a home node for no other reason."""
         return frozenset(
             slot
             for slot in self.adopted

@@ -50,7 +50,7 @@ class LocationRecord:
 
 
 def read_location(stored: Stored) -> LocationRecord | None:
-    """Return the record, or None if it is missing or unreadable. Gary 0.14 does not write it."""
+    """Return the record, or None if it is missing or unreadable."""
     match unpack_or_none(stored.records[Table.NODE].get(_KEY, b"")):
         case [
             [str(), str(), str(), str(), *_] as at,

@@ -47,8 +47,8 @@ class GroupEntry:
 
     ``slots`` begins with the group's name. ``turn``: that of the home records that were written with the entry.
     ``witness``: a node that the home invites so that it can become a voter. ``sources``: the volumes and paths in
-    the store; None from Gary 0.14. ``has_no_others``: false if that version has used the store, because it left a
-    volume there when its mount was removed. ``takeover``: the failover that has made this node the home.
+    the store; None if they are unknown. ``has_no_others``: false if the store may still have a volume whose mount
+    was removed. ``takeover``: the failover that has made this node the home.
     """
 
     group: str
@@ -84,7 +84,7 @@ class SavedGroup:
     ``job_terms``: the ``run_id`` of each job's container on this node, with the term in which it began.
     ``sources``: the volumes and paths in its live data, if they are known. They outlive the document.
     ``restarting_at_s``: the Unix time of the note ``was_down``, unless the agent was known to stay down.
-    ``owned``: see ``ExportData``. It grows with each spec that this node sees, and is None from Gary 0.14.
+    ``owned``: see ``ExportData``. It grows with each spec that this node sees, and is None if it is unknown.
     ``job_starts``: the name and the Unix time of the last jobs that have started on this node.
     """
 
@@ -108,9 +108,9 @@ class Snapshot:
     """A snapshot in this node's store. ``taken_s``: Unix time, which never orders snapshots.
 
     ``kept_on``: the node that keeps it until an operator removes it, for the ``reason``.
-    ``sources``: the named volumes and paths in it, if they are known. Gary 0.14 does not record them.
-    ``monotonic_s``: the home's monotonic clock at ``taken_s``, which Gary 0.14 does not record either.
-    ``versions`` is None before Gary 0.16.
+    ``sources``: the named volumes and paths in it, if they are known.
+    ``monotonic_s``: the home's monotonic clock at ``taken_s``, if it is known.
+    ``versions`` is None if they are unknown.
     """
 
     position: Position
@@ -170,7 +170,7 @@ class Report:
 
     ``number`` identifies a request. ``newest``: its newest snapshot. ``problem``: why it cannot keep copies.
     ``obstacle``: why it could not run the services now. ``since``: the term in which the job of a flush began.
-    ``scrub`` is None from Gary 0.14, which does not scrub. ``is_leaving``: it waits to be replaced as a voter.
+    ``is_leaving``: it waits to be replaced as a voter.
     ``has_failed_to_start``: it has recently given up the services because they did not start on its host.
     ``current_s``: the last Unix time at which the live data was the same as ``newest``, or 0 if it does not know.
     ``is_going_down``: its agent is about to exit and stay down. ``is_restarting``: it exits, and should return.

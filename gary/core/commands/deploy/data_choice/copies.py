@@ -166,7 +166,7 @@ def _standing(node: NodeId, copy: Ordinary, recorded: Sequence[Copy], wall_s: fl
         is_shared = usage.is_shared and other.usage is not None and other.usage.is_shared
         # A copy keeps the modification times, so this is one from an interrupted export or a cancelled move.
         is_same = other.usage is not None and usage.is_complete and 0 < usage.written_s == other.usage.written_s
-        # Up to Gary 0.16, only the label shows that Gary has used a volume.
+        # Without a record of its use, only the label shows that Gary has used a volume.
         is_labelled = not copy.used_by and usage.deployment == other.owner and node != other.node
         is_left = is_labelled and (other.usage is None or _is_unchanged(usage, other.usage.changed_s, wall_s))
         if is_original or is_shared or is_same or is_left:

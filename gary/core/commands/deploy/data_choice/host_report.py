@@ -130,7 +130,6 @@ class _Search:
         # This node may only have left a deployment that still runs.
         for id in (id for id in self._removed() if id in here.tombstones or not here.cluster.responsible(id)):
             for saved in here.replicator.removed_groups(id).values():
-                # Gary 0.14 has not stored ``owned``.
                 homes = (home for home in here.retained_data.of(id) if home.slot in (saved.store.name, *saved.slots))
                 names = saved.owned or sorted({source for home in homes for source in home.sources})
                 yield from ((saved, item, name) for name in names for item in self._items(id, name))

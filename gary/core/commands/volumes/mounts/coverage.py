@@ -87,7 +87,7 @@ class _Planner:
         return [[service for service in services if service.name in names] for names in groups]
 
     def _with_own_paths(self, service: Service) -> Service:
-        """Exclude the service's drop folders. Include its data among system files, which Gary 0.17 would not copy."""
+        """Exclude the service's drop folders, and include its data among system files."""
         writable = [mount for mount in _undecided(service) if not mount.read_only]
         dropped = [mount.target for mount in writable if self._is_drop_folder(mount)]
         data = (mount for mount in writable if is_among_system_files(mount) and mount.target not in dropped)
@@ -170,7 +170,7 @@ class _Planner:
         return {host_path_of(m) for s in self.given.values() for m in s.mounts if m.target in s.include_data}
 
     def _separate_stores(self, group: Sequence[Service], chosen: set[str]) -> Iterator[str]:
-        """Yield the nested paths that Gary 0.14 has replicated separately. Only their user can merge the files."""
+        """Yield the nested paths that are replicated in separate stores. Only their user can merge the files."""
         state, wanted = self._state, {path for service in group for path in _written_paths(service)}
         stored = [(s.name, path) for s in state.services.values() if s.replicate for path in _written_paths(s)]
         units = groups_of(required_ties(state.spec)) if state.spec else {}

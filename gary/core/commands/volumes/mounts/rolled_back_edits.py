@@ -67,7 +67,7 @@ async def plan_edits(here: CommandedNode, deployment: Deployment, target: Spec) 
 
 
 def _is_comparable(before: Mount, mount: Mount) -> bool:
-    """If an upload by Gary 0.17 has the same contents, only its host can tell whether the modes differ."""
+    """Without a hash of an upload's modes, only its host can tell whether they differ for the same contents."""
     has_unknown_modes = mount.imprint == before.imprint and mount.payload != before.payload and not modes_of(mount)
     return mount.source == before.source and not has_unknown_modes
 
