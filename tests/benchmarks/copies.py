@@ -1,6 +1,6 @@
 """Measures how old the copies get under three loads, what they cost the application, and what a power cut loses.
 
-    python -m tests.benchmarks.copies [--against 0.16.0] [--seconds 40] [--scale 20]
+    python -m tests.benchmarks.copies [--against VERSION] [--seconds 40] [--scale 20]
 
 PostgreSQL is replicated with default settings on three small hosts, and pgbench runs on a fourth. The service appends
 the time to a file five times a second. The age of a copy is that of the last line in a holder's snapshots, so it does

@@ -1,6 +1,6 @@
 """Measures what replication costs small disks: space, writes, CPU time, synced writes and ageing.
 
-    python -m tests.benchmarks.disks [--against 0.15.0] [--seconds 60] [CASE ...]
+    python -m tests.benchmarks.disks [--against VERSION] [--seconds 60] [CASE ...]
 
 Each of three hosts has its own ext4 disk of 25 GB, and the figures are from that disk, beneath the images. Daily
 figures are extrapolated. Needs root and the prerequisites of the engine tests.
@@ -200,7 +200,7 @@ def main() -> None:
         for column, (release, settings) in columns.items():
             with cluster(4 if case == "postgresql" else 3, has_disks=True) as hosts:
                 note(column, CASES[case](hosts, release, settings, options.seconds))
-    if "ageing" in chosen:  # Releases up to 0.15 take snapshots in the same way, and do not defragment.
+    if "ageing" in chosen:  # The other column takes the same snapshots, but does not defragment.
         for column in filter(None, (options.against, "this checkout")):
             note(column, iter(asyncio.run(ageing(is_routine=column != options.against))))
     if "sync" in chosen:

@@ -1,6 +1,6 @@
 """Measures a PostgreSQL that is replicated with default settings: its speed, the cost of copies, a move, and failovers.
 
-    python -m tests.benchmarks.failover [--scale 57] [--against 0.14.0] [--large | --peak-only]
+    python -m tests.benchmarks.failover [--scale 57] [--against VERSION] [--large | --peak-only]
 
 The hosts are real engines that share this machine's CPUs and disk. pgbench runs on a fourth host. The default scale
 gives 1 GB. Needs root, the prerequisites of the engine tests, and disk space for several times the database.

@@ -1,6 +1,6 @@
 """Measures TCP between two containers on one host, with this version's network driver and with that of a release.
 
-    python -m tests.benchmarks.local_traffic [--against 0.15.0] [--repeats 5]
+    python -m tests.benchmarks.local_traffic [--against VERSION] [--repeats 5]
 
 Needs root and the prerequisites of the engine tests. Each version has its own host, and they take turns.
 """

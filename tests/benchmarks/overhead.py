@@ -1,4 +1,4 @@
-"""Prints Gary's overhead beside Docker Swarm's and that of Gary 0.17, with a target for each figure.
+"""Prints Gary's overhead beside Docker Swarm's and that of a baseline release, with a target for each figure.
 
     python -m tests.benchmarks.overhead [--case NAME] [--only Gary] [--repeats 1] [--cores 1] [--json figures.json]
 
@@ -34,10 +34,10 @@ from tests.benchmarks.typical_host import deploy_typical
 from tests.engines.engines import missing_for_engines
 from tests.engines.hosts import Cluster, cluster
 from tests.engines.namespaces import run
-from tests.engines.releases import REPOSITORY, Release, installed, released
+from tests.engines.releases import BASELINE, REPOSITORY, Release, installed, released
 from tests.engines.watch import at_least, watching
 
-SWARM, BASELINE, GARY = "Swarm", "0.17.0", "Gary"
+SWARM, GARY = "Swarm", "Gary"
 SETTLE_S = 10.0
 REST_S = 30.0
 TUNNEL = "wireguard-go"

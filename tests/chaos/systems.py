@@ -239,5 +239,5 @@ System = Gary | Swarm
 
 
 def _has_five_voters(release: Release) -> bool:
-    """Releases up to 0.15 have three. The source tells, because any commit can be tested, whatever its version."""
+    """Early commits have three. The source tells, because any commit can be tested, whatever its version."""
     return any("VOTERS_MAX" in path.read_text() for path in (release.directory / "gary").rglob("choices.py"))

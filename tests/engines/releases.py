@@ -27,6 +27,8 @@ COMMITS = {
     "0.18.0": "36d8fc56de941f70bfa3ec370c2b805c946888df",
 }
 PREVIOUS = list(COMMITS)[-1]
+BASELINE = "0.17.0"
+"""The release to which the targets of the benchmark ``overhead`` refer."""
 INSTALL_TIMEOUT_S = 600.0
 PYTHONS = ("/usr/bin/python3", sys.executable, "python3.12", "python3.11")
 """Candidate interpreters for past releases: 0.1 and 0.2 run only on Python 3.11 and 3.12."""

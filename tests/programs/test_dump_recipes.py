@@ -288,7 +288,7 @@ def test_the_major_upgrade_works_in_a_drill_and_for_real_and_can_be_taken_back(s
         ("pg_restore -U postgres -d postgres --exit-on-error", 0),
         ("sh -c 'psql -U postgres -c \"SELECT pg_sleep(5)\" && pg_restore -U postgres -d postgres --clean'", 1),
     ],
-    ids=("of Gary 0.16", "cut off"),
+    ids=("plain pg_restore", "cut off"),
 )
 def test_a_dump_is_loaded_although_the_temporary_server_is_healthy(shop: Shop, load: str, failures: int) -> None:
     (gate := shop.directory / "gate").mkdir()

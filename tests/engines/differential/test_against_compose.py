@@ -2,7 +2,7 @@
 
 After each step, the stand-ins' records are equal, or Gary has refused the step and changed nothing, or a row of
 ``differences.py`` excuses each fact that differs. ``GARY_TEST_SEEDS=3,14`` runs other seeds, and
-``GARY_TEST_RELEASE=0.17.0`` another Gary. With ``-s``, each batch prints its steps, refusals and rows.
+``GARY_TEST_RELEASE=VERSION`` another Gary. With ``-s``, each batch prints its steps, refusals and rows.
 """
 
 from __future__ import annotations

@@ -199,10 +199,10 @@ def test_services_wait_for_pruned_and_unmounted_data_until_it_is_back_or_given_u
 
 @pytest.mark.upgrade
 @pytest.mark.soak
-def test_a_service_deployed_by_gary_0_1_keeps_its_volumes_when_this_version_updates_it(hosts: Cluster) -> None:
+def test_a_service_deployed_by_the_first_release_keeps_its_volumes_when_this_version_updates_it(hosts: Cluster) -> None:
     [host] = hosts.start_agents(1, release=released("0.1.0"))
     first = diary("shop", version=1)
-    del first["services"]["web"]["deploy"]["update_config"]  # 0.1 refuses its ``monitor``.
+    del first["services"]["web"]["deploy"]["update_config"]  # It refuses its ``monitor``.
     hosts.deploy(host, first)
     volumes, book = host.engine.volumes(), directory(host, "/diary")
     assert "shop_letters" in volumes

@@ -399,7 +399,7 @@ def test_status_names_the_nodes_that_cannot_read_the_deployment(agent: AgentDoub
 def test_upgrade_prints_the_next_step(
     agent: AgentDouble, commands: PreparedCommands, upgraded: bool, is_finished: bool, step: str
 ) -> None:
-    nodes = [{"name": "node-a", "status": "alive", "version": "0.2.0", "self": True, "is_upgraded": True}]
+    nodes = [{"name": "node-a", "status": "alive", "version": "1.0", "self": True, "is_upgraded": True}]
     nodes.append({"name": "node-b", "status": "dead", "version": "", "self": False, "is_upgraded": upgraded})
     nodes = [node | {"kept_until": None if is_finished else 2e9, "error": ""} for node in nodes]
     commands.answers["upgrade"] = {"nodes": nodes, "has_ended": is_finished}

@@ -265,8 +265,8 @@ async def test_a_container_of_a_newer_gary_keeps_running_and_can_be_stopped(benc
     assert list(await runtime.containers(bench.node)) == []
 
 
-async def test_a_record_holds_just_what_0_17_reads(bench: Bench, tmp_path: Path) -> None:
-    """Gary 0.17 must find its containers after a downgrade."""
+async def test_a_record_keeps_its_form(bench: Bench, tmp_path: Path) -> None:
+    """The processes outlive the agent, so every later one must read it."""
     started = await bench.open().start(bench.request())
     body = json.loads((tmp_path / started.id / "record.json").read_text())
     assert body == {

@@ -58,7 +58,7 @@ from gary.spec import (
 from gary.spec.codec import NOT_IN_CONTAINER
 from gary.spec.model import DataDefaults, Stopped
 
-ALL_OF_0_1 = Service(
+BASIC_FIELDS = Service(
     name="web",
     image="nginx:1",
     runtime=RuntimeName.ANY,
@@ -93,7 +93,7 @@ ALL_OF_0_1 = Service(
     partition=Partition.HOLD,
 )
 EVERYTHING = replace(
-    ALL_OF_0_1,
+    BASIC_FIELDS,
     shm_size_bytes=1 << 27,
     share_data=True,
     same_everywhere=("data",),
@@ -266,16 +266,16 @@ def test_the_order_of_unordered_fields_does_not_change_the_bytes() -> None:
     assert fingerprint(reordered) == fingerprint(EVERYTHING)
 
 
-def test_the_fields_of_0_1_0_keep_their_bytes_and_fingerprints() -> None:
+def test_the_basic_fields_keep_their_bytes_and_fingerprints() -> None:
     """Otherwise an upgrade would replace every container. The expected values were computed by commit 2cad500."""
     database = Service("db", image="postgres:16")
     process = Service("worker", runtime=RuntimeName.PROCESS, command=("sleep", "600"))
-    assert [fingerprint(service) for service in (ALL_OF_0_1, database, process)] == [
+    assert [fingerprint(service) for service in (BASIC_FIELDS, database, process)] == [
         "c7883a9199002aff",
         "ea245207a69e2dbe",
         "fd2681f3c601f799",
     ]
-    data = encode(Spec("app", (ALL_OF_0_1, database), resilience=5))
+    data = encode(Spec("app", (BASIC_FIELDS, database), resilience=5))
     assert hashlib.sha256(data).hexdigest() == "5613c3ff7c7d3a40f94c20d27b98e8a2d2c75889c39f284deadbfa19da48ed6e"
 
 

@@ -92,7 +92,7 @@ APART = [
 ]
 
 
-def as_stored_by_0_17(spec):
+def migrated_without_ties(spec):
     return migrated_spec(to_json(spec))
 
 
@@ -124,13 +124,13 @@ def test_colocate_false_ends_all_ties_but_those_of_lasting_data():
 
 
 @given(st.lists(st.sampled_from([keys for row in (*TIED, *APART) for keys in row[:2]]), min_size=1, max_size=4))
-def test_a_spec_keeps_its_ties_when_stored_and_one_of_0_17_gains_none(services):
+def test_a_spec_keeps_its_ties_when_stored_and_a_migrated_one_gains_none(services):
     try:
         spec = shop(**{f"s{index}": keys for index, keys in enumerate(services)})
     except ComposeErrors:
         return
     assert decode(encode(spec)) == spec
-    old = as_stored_by_0_17(spec)
+    old = migrated_without_ties(spec)
     assert sharing(old) == groups_of(required_ties(spec))
     assert decode(encode(old)) == old
     assert list(map(fingerprint, old.services)) == list(map(fingerprint, spec.services))
@@ -182,5 +182,4 @@ def test_tied_data_is_replicated_together_but_a_cache_stays_one():
     spec = shop(db=db, files=mounts("/srv/f:/f", "/run/db:/s"), web=mounts("site:/c", "/run/db:/s", **HEAL))
     settings = [(each.name, each.replicate is not None, each.partition) for each in spec.services]
     assert settings == [("db", True, "failover"), ("files", True, "failover"), ("web", False, "heal")]
-    # An agent of 0.17 would store it like this, with two groups.
     assert len(replicated_groups(migrated_spec(to_json(spec)))) == 2

@@ -214,7 +214,6 @@ def test_inner_mounts_and_the_engines_mount_points_are_neither_writes_nor_edited
 
 
 def test_an_upload_whose_hash_includes_its_inner_mount_counts_as_unwritten(tmp_path: Path) -> None:
-    """Gary 0.17 has hashed the whole directory."""
     site = Site(tmp_path, {"a": "1", "inner": "1"}, inner=frozenset({"inner"}))
     assert site.deploy({"a": "2"}) == {"a": "2", "inner": "1"}
 

@@ -158,7 +158,7 @@ def test_an_agent_that_restarts_while_its_engine_is_silent_knows_who_has_paused(
     assert (world.container.id, world.container.is_paused) == (world.first.id, is_by_operator)
 
 
-def test_an_older_agent_finds_no_frozen_container() -> None:
+def test_an_agent_that_exits_leaves_no_frozen_container() -> None:
     world = World()
     world.black_out()
     stop_agent(world, world.home)

@@ -306,7 +306,7 @@ def test_a_trace_of_another_version_is_rejected(tmp_path: Path) -> None:
         decode(trace.read_text(), "9")
 
 
-@pytest.mark.parametrize("data", [b"", b"x", b"[]", b'{"format": 2}', b'{"format": 1, "version": "0.1.0"}', b"\x89PNG"])
+@pytest.mark.parametrize("data", [b"", b"x", b"[]", b'{"format": 2}', b'{"format": 1, "version": "1.0"}', b"\x89PNG"])
 def test_a_file_that_is_not_a_trace_is_rejected(
     data: bytes, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

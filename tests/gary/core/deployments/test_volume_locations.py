@@ -54,7 +54,7 @@ def test_a_first_start_elsewhere_takes_no_data_from_a_slot_but_a_move_does() -> 
     assert places(mounting(own, replace(other, turn=1), db="/srv"), view(), "db/1") == {B}
 
 
-def test_a_release_by_gary_0_14_also_releases_the_volume() -> None:
+def test_a_release_that_is_recorded_as_a_move_also_releases_the_volume() -> None:
     known = replace(mounting(home(A, "db/1", "/srv"), db="/srv"), moves=(MoveOrder("db/1", 1, B),))
     assert places(known, view(), "db/1") == {B}
 

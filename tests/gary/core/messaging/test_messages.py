@@ -193,7 +193,7 @@ def test_a_non_finite_huge_or_mistyped_number_is_malformed(value: object) -> Non
 # Advertisements
 
 KEY = KeyPair(b"k" * 32).public
-PROFILE = Profile("host-a", KEY, room(A, free_cpus=3.7, free_containers=99), 4.0, 1 << 33, 13, 100, "0.1.0")
+PROFILE = Profile("host-a", KEY, room(A, free_cpus=3.7, free_containers=99), 4.0, 1 << 33, 13, 100, "1.0")
 
 
 def test_a_profile_is_read_back_with_rounded_resources() -> None:

@@ -1,4 +1,4 @@
-"""Tests that a node's disk records keep the format of 0.1.0, and that fields added by later versions are ignored."""
+"""Tests that a node's disk records keep their format, and that fields added by later versions are ignored."""
 
 from __future__ import annotations
 
@@ -55,11 +55,11 @@ RELEASED = [
         ("trust", "invitation/1f", b"\x95\x02\x09\xc3\x91\xd9\x20" + A.encode() + b"\xc2"),
     ),
 ]
-"""The bytes that 0.1.0 writes. It cannot read any other form."""
+"""The bytes on disk. A change needs a new format."""
 
 
 @pytest.mark.parametrize(("write", "released"), RELEASED, ids=[" ".join(place[:2]) for _, place in RELEASED])
-def test_the_bytes_are_those_that_the_first_release_reads(write: Write, released: tuple[str, str, bytes]) -> None:
+def test_the_bytes_of_a_record_do_not_change(write: Write, released: tuple[str, str, bytes]) -> None:
     table, name, value = released
     assert write == PutRecord(Table(table), name, value)
 

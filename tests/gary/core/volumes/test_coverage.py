@@ -62,12 +62,12 @@ def test_the_file_overrules_the_guess(path: str, key: str) -> None:
     assert is_replicated_path(state_of(spec), path) is (key == "include_data")
 
 
-def test_what_0_14_replicates_stays_replicated_in_its_format() -> None:
+def test_what_is_already_replicated_stays_as_it_is() -> None:
     spec = parse(TOP, a=service("/home:/a", ".:/b", "/srv/consume:/c"))
     assert covered(spec, spec) == Coverage(spec)
 
 
-def test_nested_paths_that_0_14_keeps_apart_are_not_merged_unasked() -> None:
+def test_nested_paths_in_separate_stores_are_not_merged_unasked() -> None:
     spec = parse(TOP, a=service("/srv/a:/d"), b=service("/srv/a/b:/d"))
     coverage = covered(spec, spec)
     assert sharing(coverage.spec) == {}

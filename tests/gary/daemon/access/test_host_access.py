@@ -124,7 +124,7 @@ def test_a_volume_belongs_to_the_deployment_that_created_it_or_is_creating_it(ro
         await admit(strict, owner)
         await admit(guard(root, "volume:a_b_c"), other)
         await admit(StartGuard(Policy(("bind-mounts",)), MountDirs.of(root)), other)
-        runtime.present = (Volume("a_b_c", application="a_b"),)  # made by hand, or by Gary 0.1
+        runtime.present = (Volume("a_b_c", application="a_b"),)  # made by hand
         with pytest.raises(StartRefused, match="uses volume:a_b_c"):
             await admit(strict, owner)
 

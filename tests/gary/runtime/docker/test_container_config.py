@@ -167,8 +167,8 @@ def test_labels_name_the_application_service_and_replica_and_a_container_without
     request = StartRequest("web", "shop", Labels("d", "web/2", "1", "a", "n"), Service("web", image="i"), "2")
     labels = container_config.configuration(request, (1, 41))["Labels"]
     assert labels.items() >= public.items()
-    of_0_17 = {key: value for key, value in labels.items() if key not in public}
-    assert container_config.labels_of(of_0_17, ["/web"]) == request.labels
+    private = {key: value for key, value in labels.items() if key not in public}
+    assert container_config.labels_of(private, ["/web"]) == request.labels
 
 
 def test_a_container_does_not_inherit_ports_from_the_labels_of_a_committed_image() -> None:

@@ -359,10 +359,10 @@ class TestVolumes:
             engine.remove_tag(image)
 
     @pytest.mark.parametrize("is_restarted", [False, True])
-    async def test_the_replacement_of_a_gary_0_1_container_reuses_its_volumes(
+    async def test_the_replacement_of_a_container_reuses_its_unlabelled_volumes(
         self, engine: Engine, bench: Bench, is_restarted: bool
     ) -> None:
-        older = create_as_0_1(engine, bench.request(mounts=(DATA,)))
+        older = create_with_unlabelled_volumes(engine, bench.request(mounts=(DATA,)))
         engine.ask("POST", f"/containers/{older.id}/start")
         runtime = bench.open()
         successor = bench.request(mounts=(DATA,), generation="2", fingerprint="b")
@@ -372,22 +372,22 @@ class TestVolumes:
         newer = await (bench.open() if is_restarted else runtime).start(successor)
         assert volume_at(engine, newer, "/data") == older.volumes["/data"]
 
-    async def test_the_volumes_of_a_removed_gary_0_1_container_are_reused(self, engine: Engine, bench: Bench) -> None:
-        older = create_as_0_1(engine, bench.request(mounts=(DATA,)))
+    async def test_the_unlabelled_volumes_of_a_removed_container_are_reused(self, engine: Engine, bench: Bench) -> None:
+        older = create_with_unlabelled_volumes(engine, bench.request(mounts=(DATA,)))
         engine.ask("POST", f"/containers/{older.id}/start")
         runtime = bench.open()
         await runtime.stop(older.id, 0)
         newer = await runtime.start(bench.request(mounts=(DATA,)))
         assert volume_at(engine, newer, "/data") == older.volumes["/data"]
 
-    async def test_a_replacement_created_by_gary_0_1_gets_the_old_containers_volumes(
+    async def test_a_replacement_with_new_unlabelled_volumes_gets_the_old_containers_volumes(
         self, engine: Engine, bench: Bench
     ) -> None:
-        older = create_as_0_1(engine, bench.request(mounts=(DATA,)))
+        older = create_with_unlabelled_volumes(engine, bench.request(mounts=(DATA,)))
         engine.ask("POST", f"/containers/{older.id}/start")
         successor = bench.request(mounts=(DATA,), generation="2", fingerprint="b")
         successor = replace(successor, name=f"{successor.name}-b")
-        create_as_0_1(engine, successor)
+        create_with_unlabelled_volumes(engine, successor)
         runtime = bench.open()
         await runtime.stop(older.id, 0)
         newer = await runtime.start(successor)
@@ -429,14 +429,14 @@ class TestVolumes:
 
 @dataclass(frozen=True, slots=True)
 class OldContainer:
-    """A container created by Gary 0.1, with its volume names by mount target."""
+    """A container whose volumes have no labels, with their names by mount target."""
 
     id: str
     volumes: Mapping[str, str]
 
 
-def create_as_0_1(engine: Engine, request: StartRequest) -> OldContainer:
-    """Create a container as Gary 0.1 does, which lets the engine create the volumes."""
+def create_with_unlabelled_volumes(engine: Engine, request: StartRequest) -> OldContainer:
+    """Create a container, and let the engine create the volumes."""
     created = engine.ask(
         "POST", f"/containers/create?name={request.name}", container_config.configuration(request, (1, 41))
     )

@@ -26,7 +26,7 @@ def request(*mounts: Mount) -> StartRequest:
 
 
 def volume(letter: str, *, created_at: str = "", labels: Labels | None = None) -> dict[str, Any]:
-    """Return the list entry of a volume mounted at /data. Without ``labels`` it is like one from Gary 0.1."""
+    """Return the list entry of a volume mounted at /data."""
     engine_labels = (
         {} if labels is None else {**container_config.engine_labels("", labels), docker_volumes.LABEL_TARGET: "/data"}
     )
