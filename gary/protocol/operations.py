@@ -297,6 +297,7 @@ GRANT_PATTERN: Operation[access.GrantReply] = Operation(
     {_CLUSTER_ADMIN: "access.grants:grant_pattern"},
     "POST /v1/pattern-grants",
     *(*_GRANT, _TERMS[2], Field("pattern", text(63)), Field("domains", strings, None)),
+    *(Field(name, count, None) for name in ("max_containers", "max_memory_mib", "max_processes")),
     traits=_UNINTERRUPTIBLE,
 )
 REVOKE_KEY: Operation[access.GrantReply] = Operation(
@@ -537,6 +538,10 @@ SEARCH_DATA: Operation[deploy.SearchDataReply] = Operation(
 )
 SEARCH_DOMAINS: Operation[access.SearchDomainsReply] = Operation(
     "search_domains", {_NODE: "access.shared_grants:answer_search"}, "", *_SALTED[:2], Field("digests", strings)
+)
+_PREVIEWS = (_SALTED[0], Field("creator", text(512)), Field("pattern", text(63)))
+COUNT_PREVIEWS: Operation[access.CountPreviewsReply] = Operation(
+    "count_previews", {_NODE: "access.preview_limits:answer_count"}, "", *_PREVIEWS
 )
 _USERS = (*_SALTED[:2], Field("sought", array), Field("targets", strings))
 SEARCH_USERS: Operation[volumes.SearchUsersReply] = Operation(

@@ -10,12 +10,15 @@ from gary.cli.exit_codes import BadInput
 from gary.cli.options import AsJson, client
 from gary.cli.subcommands import subcommand
 from gary.cli.terminal import progress_message
+from gary.model.preview_limits import PreviewLimits
 from gary.model.roles import Role
 from gary.protocol import operations as ops
 
 if TYPE_CHECKING:
     from gary.cli.access.grants import Terms
     from gary.protocol.replies.access import AdmitReply, GrantReply
+
+_LIMITS = PreviewLimits()
 
 
 @subcommand(
@@ -55,6 +58,26 @@ def grant(
             "--domain",
             metavar="PATTERN",
             help="With a pattern: a domain that its applications may have. Can be repeated.",
+        ),
+    ] = None,
+    max_containers: Annotated[
+        int | None,
+        typer.Option(
+            metavar="N",
+            help=f"With a pattern: the containers of all its applications together. Default: {_LIMITS.containers}.",
+        ),
+    ] = None,
+    max_memory: Annotated[
+        str | None,
+        typer.Option(
+            metavar="SIZE", help=f"With a pattern: the memory of each container. Default: {_LIMITS.memory_mib}m."
+        ),
+    ] = None,
+    max_processes: Annotated[
+        int | None,
+        typer.Option(
+            metavar="N",
+            help=f"With a pattern: the processes and threads in each container. Default: {_LIMITS.processes}.",
         ),
     ] = None,
     revoke: Annotated[
@@ -101,7 +124,8 @@ def grant(
     that includes the right to change them, also where other applications use them.
 
     With a pattern, the key can create applications with such names, and change or remove only those. It has the role
-    deploy for them, without fixed ports and routing labels. The * stands for letters, digits and hyphens.
+    deploy for them, without fixed ports and routing labels, and within the --max limits. The * stands for letters,
+    digits and hyphens.
     """
     from gary.cli.access import grants
     from gary.cli.access.shared_grants import change_access
@@ -114,6 +138,9 @@ def grant(
     is_pattern = "*" in (app or "")
     if domains and (revoke or as_list or not is_pattern):
         raise BadInput("--domain needs a pattern and a key: gary grant 'shop-pr-*' KEY --domain DOMAIN")
+    limits = {"max_containers": max_containers, "max_memory_mib": _mib(max_memory), "max_processes": max_processes}
+    if any(each is not None for each in limits.values()) and (revoke or as_list or not is_pattern):
+        raise BadInput("limits need a pattern and a key: gary grant 'shop-pr-*' KEY --max-containers N")
     if is_pattern and (with_shared or as_list or role not in (None, "deploy")):
         hint = "grant a secret with: gary grant secret.NAME KEY --role deploy"
         raise BadInput("a pattern takes no --with-shared, no --list and no role but deploy", hint=hint)
@@ -139,7 +166,7 @@ def grant(
             raise BadInput("--cluster cannot be combined with --with-shared, which applies to an application")
         answer, subject = _change_cluster(client(context), without_seed(cluster), terms), "the cluster"
     elif app and operator and is_pattern:
-        arguments = {"pattern": app, "domains": domains, "expires_s": terms.expires_s, "revoke": revoke}
+        arguments = {"pattern": app, "domains": domains, "expires_s": terms.expires_s, "revoke": revoke, **limits}
         with progress_message(f"updating access to {app}"):
             answer = client(context).call(ops.GRANT_PATTERN, operator=without_seed(operator), **arguments)
         subject = f"its own applications {app}"
@@ -153,6 +180,17 @@ def grant(
         raise BadInput("an application and a key are required: gary grant APP KEY")
     key = answer["admitted"] if "admitted" in answer else answer["operator"]
     terms.report(client(context), key, subject, answer, as_json=as_json)
+
+
+def _mib(size: str | None) -> int | None:
+    if size is None:
+        return None
+    from gary.compose.values import size_bytes
+
+    try:
+        return size_bytes(size) // 2**20
+    except ValueError as error:
+        raise BadInput(str(error)) from error
 
 
 def _change_cluster(agent: Client, operator: str, terms: "Terms") -> "GrantReply | AdmitReply":

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NotRequired
 
 from gary.cli.connection.client import Client, brief_status
 from gary.cli.output.cells import local_time
@@ -25,13 +25,14 @@ from gary.protocol import operations as ops
 from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
-    from gary.protocol.replies.access import AdmitReply, GrantReply, GrantRow
+    from gary.protocol.replies.access import AdmitReply, GrantLimits, GrantReply, GrantRow
 
     class ListedGrant(GrantRow):
-        """``application`` is None for the cluster. Only a pattern has ``domains``."""
+        """``application`` is None for the cluster. Only a pattern has ``domains`` and ``limits``."""
 
         application: str | None
         domains: list[str]
+        limits: NotRequired[GrantLimits]
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,6 +122,11 @@ def print_grants(agent: Client, app: str | None, *, as_json: bool) -> None:
         scope = " ".join([row["application"] or "(cluster)", *row["domains"]])
         table.add(scope, row["key"], row["role"], expiry)
     show(table if rows else "no grants to show")
+    for row in rows:
+        if limits := row.get("limits"):
+            total = counted(limits["containers"], "container")
+            each = f"each with {limits['memory_mib']} MiB and {limits['processes']} processes"
+            print_stdout(f"{row['application']} ({row['key'][:8]}): {total}, {each}")
 
 
 def _if_available(scope: str, read: Callable[[], list[ListedGrant]]) -> Iterator[ListedGrant]:

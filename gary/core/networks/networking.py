@@ -40,7 +40,8 @@ from gary.core.nodes.cluster import Cluster
 from gary.model.identity import DeploymentId, NodeId, service_of
 from gary.network.base import Peer, PrivateNetwork, Taken, Wanted
 from gary.runtime.base import Attachment
-from gary.spec import RuntimeName, Service
+from gary.spec import DEFAULT_NETWORK, RuntimeName, Service
+from gary.spec.domains import PROXY_NETWORK
 from gary.spec.networks import PRIVATE
 from gossip import Swim
 
@@ -125,6 +126,8 @@ class Networking:
         """The deployments that may have claimed a subnet since they were last checked."""
         self._connected: set[tuple[str, str, bool]] = set()
         """The network and address of each container in the last applied configuration."""
+        self._enclosed: set[str] = set()
+        """The addresses of previews that this configuration isolates in the proxy's network."""
         self._present: set[str] = set()
         """The ids of the networks in the last applied configuration."""
         self._waiting: set[DeploymentId] = set()
@@ -207,6 +210,10 @@ class Networking:
 
     def check(self, deployment: DeploymentId, attachments: Sequence[Attachment], *, is_isolated: bool) -> bool:
         is_ready = all((each.network, each.address, is_isolated) in self._connected for each in attachments)
+        if is_ready and (state := self._deployments[deployment].state).creator:
+            shared = (each for each in self.shared(state).values() if each.state.name == PROXY_NETWORK)
+            ids = {network_id(each.id, DEFAULT_NETWORK) for each in shared}
+            is_ready = all(each.address in self._enclosed for each in attachments if each.network in ids)
         if not is_ready:
             self._waiting.add(deployment)
         return is_ready
@@ -397,7 +404,9 @@ class Networking:
         """Record the outcome of applying the network configuration, and schedule applying it again in ``again_s``."""
         self._is_busy, self._applied = False, wanted
         # After a failure, the rules that isolate a network may be missing. Taken ports do not affect them.
-        usable = (network for network in wanted.networks if not (network.is_isolated and failure and not taken))
+        is_filtered = bool(taken) or not failure
+        usable = (network for network in wanted.networks if is_filtered or not network.is_isolated)
+        self._enclosed = {address for network in wanted.networks if is_filtered for address in network.enclosed}
         self._connected = {(each.id, client.address, each.is_isolated) for each in usable for client in each.clients}
         self._present = {network.id for network in wanted.networks}
         waiting, self._waiting = self._waiting, set()

@@ -13,9 +13,16 @@ class GrantRow(TypedDict):
     granted_on: str
 
 
+class GrantLimits(TypedDict):
+    containers: int
+    memory_mib: int
+    processes: int
+
+
 class PatternGrantRow(GrantRow):
     pattern: str
     domains: list[str]
+    limits: GrantLimits
 
 
 class OwnCertificate(TypedDict):
@@ -123,6 +130,13 @@ class GrantReply(TypedDict):
 class CheckGrantReply(TypedDict):
     may_use: bool
     has_lost: bool
+
+
+class CountPreviewsReply(TypedDict):
+    """``replicas`` is by a salted hash of each preview's ID. ``one_offs``: only those on the node that replies."""
+
+    replicas: dict[str, int]
+    one_offs: int
 
 
 class SearchDomainsReply(TypedDict):

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import astuple, dataclass, field
 from typing import Any, ClassVar, TypeGuard
 
 import msgpack
@@ -19,6 +19,7 @@ import msgpack
 from gary.core.access.trust.keys import PUBLIC_SIZE_BYTES, SIGNATURE_SIZE_BYTES, KeyPair, is_signed
 from gary.model.errors import GaryError
 from gary.model.identity import NodeId, is_node_id
+from gary.model.preview_limits import PreviewLimits
 from gary.model.roles import Role
 
 ID_SIZE_BYTES = 16
@@ -109,8 +110,8 @@ class ClusterGrant:
 class PatternGrant:
     """A statement that lets ``operator`` create applications whose names fit ``pattern``, and manage only those.
 
-    ``domains`` has the patterns of their domains. For the other fields, see ``ClusterGrant``. It is a kind of its own,
-    so that it has no effect on Gary 0.17.
+    ``domains`` has the patterns of their domains. ``limits`` is None, and is not encoded, unless the admin has
+    chosen some. For the other fields, see ``ClusterGrant``.
     """
 
     operator: bytes
@@ -121,6 +122,7 @@ class PatternGrant:
     by: NodeId
     at_s: int
     nonce: bytes
+    limits: PreviewLimits | None = None
     role: ClassVar[Role] = Role.DEPLOY
 
 
@@ -255,8 +257,9 @@ def _fields(statement: Statement) -> list[Any]:
             return ["admission", operator, by, at_s]
         case ClusterGrant(operator, watchword, role, expires_s, by, at_s, nonce):
             return ["grant", operator, watchword, role.value, expires_s, by, at_s, nonce]
-        case PatternGrant(operator, watchword, pattern, domains, expires_s, by, at_s, nonce):
-            return ["pattern", operator, watchword, pattern, domains, expires_s, by, at_s, nonce]
+        case PatternGrant(operator, watchword, pattern, domains, expires_s, by, at_s, nonce, limits):
+            chosen = [] if limits is None else [astuple(limits)]
+            return ["pattern", operator, watchword, pattern, domains, expires_s, by, at_s, nonce, *chosen]
         case Receiver(name, url, is_heartbeat, by, at_s, nonce):
             return ["receiver", name, url, is_heartbeat, by, at_s, nonce]
         case Revocation(operator, grants, by, at_s):
@@ -286,10 +289,10 @@ def _known(fields: Any) -> Statement | None:
         case ["grant", operator, bytes(watchword), role, expires_s, by, at_s, bytes(nonce)]:
             key = _sized(operator, PUBLIC_SIZE_BYTES)
             return ClusterGrant(key, watchword, Role(role), _time(expires_s), _node(by), _time(at_s), nonce)
-        case ["pattern", operator, bytes(watchword), pattern, [*domains], expires_s, by, at_s, bytes(nonce)]:
+        case ["pattern", operator, bytes(watchword), pattern, [*domains], expires_s, by, at_s, bytes(nonce), *more]:
             key, names = _sized(operator, PUBLIC_SIZE_BYTES), tuple(_text(domain, 253) for domain in domains)
             terms = _text(pattern, 63), names, _time(expires_s)
-            return PatternGrant(key, watchword, *terms, _node(by), _time(at_s), nonce)
+            return PatternGrant(key, watchword, *terms, _node(by), _time(at_s), nonce, _limits(more))
         case ["receiver", name, url, bool(is_heartbeat), by, at_s, bytes(nonce)]:
             return Receiver(_text(name, 64), _text(url, URL_LENGTH_MAX), is_heartbeat, _node(by), _time(at_s), nonce)
         case ["revocation", bytes(operator), [*grants], by, at_s]:
@@ -299,6 +302,15 @@ def _known(fields: Any) -> Statement | None:
             ids = tuple(_sized(id, ID_SIZE_BYTES) for id in kept)
             return Retirement(part, parts, ids, tuple(map(_node, members)), tuple(map(_node, key_holders)))
     return None
+
+
+def _limits(fields: list[Any]) -> PreviewLimits | None:
+    match fields:
+        case []:
+            return None
+        case [[int(containers), int(memory_mib), int(processes)]] if min(containers, memory_mib, processes) > 0:
+            return PreviewLimits(containers, memory_mib, processes)
+    raise TypeError("invalid statement field: expected three positive limits")
 
 
 def _sized(value: Any, size: int) -> bytes:

@@ -13,6 +13,7 @@ from dataclasses import replace
 from gary.core.access.trust.ledger_entries import ClusterGrant
 from gary.core.commands.access import previews
 from gary.core.commands.access.field_roles import admin_values
+from gary.core.commands.access.preview_limits import grant_terms
 from gary.core.commands.command import Command, deployment_name
 from gary.core.commands.deployment_lookup import held
 from gary.core.commands.node_interface import CommandedNode
@@ -89,8 +90,9 @@ def confined(here: CommandedNode, command: Command, state: State, spec: Spec) ->
         _refuse(_changed_backups(state, spec))
         if creator := previews.owner_of(here, command, state, spec.name):
             _refuse(() if spec.services else ["it creates a shared network or a secret"])
-            _refuse(previews.added_reach(state.spec or Spec(spec.name, ()), spec))
-            spec = previews.without_raw_sockets(spec)
+            limits, _ = grant_terms(here, creator, spec.name)
+            _refuse(previews.added_reach(state.spec or Spec(spec.name, ()), spec, limits))
+            spec = previews.restricted(spec, limits)
         if command.operator not in (b"", creator) and not here.key_access.may_deploy(command.operator, state):
             _refuse([f"somebody else has just created {spec.name}"])
         _refuse(_added_access(here, state, spec, has_images=not is_planned, creator=creator))

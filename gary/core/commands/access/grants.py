@@ -8,7 +8,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Callable
-from dataclasses import replace
+from dataclasses import fields, replace
 from typing import TYPE_CHECKING, Any
 
 from gary.core.access.trust.credentials import BadCredential, Credential, read_credential, read_key
@@ -30,6 +30,7 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.tasks import Future, wait_for
 from gary.model.errors import CommandError, ErrorCode
+from gary.model.preview_limits import MEMORY_MIB_MIN, PreviewLimits
 from gary.model.roles import Role
 
 if TYPE_CHECKING:
@@ -112,12 +113,23 @@ async def grant_pattern(here: CommandedNode, command: Command) -> GrantReply:
         raise CommandError(ErrorCode.BAD_REQUEST, message)
     if len(domains) > DOMAINS_MAX:
         raise CommandError(ErrorCode.BAD_REQUEST, f"invalid grant: it has more than {DOMAINS_MAX} domains")
+    limits = _chosen_limits(command)
 
     def statement(key: bytes, watchword: bytes, role: Role, *more: Any) -> PatternGrant:
-        return PatternGrant(key, watchword, pattern, domains, *more)
+        return replace(PatternGrant(key, watchword, pattern, domains, *more), limits=limits)
 
     command = replace(command, arguments={**command.arguments, "role": str(PatternGrant.role)})
     return await _replace_grants(here, command, pattern, statement)
+
+
+def _chosen_limits(command: Command) -> PreviewLimits | None:
+    given = {each.name: command[f"max_{each.name}"] for each in fields(PreviewLimits)}
+    chosen = {name: value for name, value in given.items() if value is not None}
+    limits = PreviewLimits(**chosen)
+    if not (limits.containers and limits.processes and limits.memory_mib >= MEMORY_MIB_MIN):
+        message = f"invalid limits: expected at least one container, one process and {MEMORY_MIB_MIN} MiB of memory"
+        raise CommandError(ErrorCode.BAD_REQUEST, message)
+    return limits if chosen else None
 
 
 def _domain_pattern(written: str) -> str:

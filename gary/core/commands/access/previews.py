@@ -11,13 +11,16 @@ import re
 from collections.abc import Collection, Iterator
 from dataclasses import replace
 
+from gary.core.commands.access.preview_limits import excesses, within_limits
 from gary.core.commands.command import Command
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.deployments.documents.state import State
+from gary.model.preview_limits import PreviewLimits
 from gary.model.roles import matches
 from gary.spec import DEFAULT_NETWORK, Service, Spec
 from gary.spec.domains import domain_labels, domains_in
 from gary.spec.routing_labels import PREFIXES
+from gary.spec.stops import as_started
 
 _QUALIFIED = re.compile(r"[._]|-\d+$")
 """Finds what a name of the internet has, and what ``shop_web`` and ``shop-web-1`` have."""
@@ -38,29 +41,33 @@ def foreign_domains(here: CommandedNode, creator: bytes, name: str, domains: Col
     return sorted(domain for domain in domains if not any(matches(pattern, domain) for pattern in granted))
 
 
-def added_reach(old: Spec, spec: Spec) -> Iterator[str]:
+def added_reach(old: Spec, spec: Spec, limits: PreviewLimits) -> Iterator[str]:
     """Yield the reasons why ``spec`` could disturb other applications, except for what an admin has deployed."""
-    approved = set(_reach(old))
-    yield from (reason for reason, value in _reach(spec) if (reason, value) not in approved)
+    approved = set(_reach(old, limits))
+    yield from (reason for reason, value in _reach(spec, limits) if (reason, value) not in approved)
 
 
-def without_raw_sockets(spec: Spec) -> Spec:
-    def limited(service: Service) -> Service:
+def restricted(spec: Spec, limits: PreviewLimits) -> Spec:
+    """Return ``spec`` within ``limits``, and without raw sockets in shared networks."""
+
+    def without_raw_sockets(service: Service) -> Service:
         if not _shared_networks(spec, service) or {"ALL", "NET_RAW"} & {*service.cap_drop, *service.cap_add}:
             return service
         return replace(service, cap_drop=tuple(sorted((*service.cap_drop, "NET_RAW"))))
 
-    return replace(spec, services=tuple(map(limited, spec.services)))
+    return replace(spec, services=tuple(within_limits(without_raw_sockets(each), limits) for each in spec.services))
 
 
-def _reach(spec: Spec) -> Iterator[tuple[str, object]]:
+def _reach(spec: Spec, limits: PreviewLimits) -> Iterator[tuple[str, object]]:
     yield from ((f"a preview cannot choose the subnet {each.subnet}", "") for each in spec.networks if each.subnet)
     for service in spec.services:
+        for excess, value in excesses(as_started(service), limits):
+            yield f"a preview cannot {excess} (service {service.name})", value
         for port in (*service.ports, *service.expose, *service.ingress):
             if fixed := port.host or port.host_range:
                 yield f"a preview cannot publish the fixed port {fixed} (service {service.name})", port
-        for key, value in _own_routing(service):
-            yield f"a preview cannot set the routing label {key} (service {service.name})", value
+        for key, label in _own_routing(service):
+            yield f"a preview cannot set the routing label {key} (service {service.name})", label
         if networks := _shared_networks(spec, service):
             for setting in _impersonation(service, networks):
                 yield f"a preview cannot have {setting} in a shared network (service {service.name})", ""

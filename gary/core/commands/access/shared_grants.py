@@ -12,6 +12,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from gary.core.commands.access.confinement import added_shared, describe_shared
+from gary.core.commands.access.preview_limits import check_containers, replicas_in
 from gary.core.commands.access.previews import owner_of
 from gary.core.commands.command import Command
 from gary.core.commands.deployment_lookup import held
@@ -53,19 +54,21 @@ async def check_added(here: CommandedNode, command: Command, deployment: Deploym
     declared = {domain for each in spec.services for domain in declared_domains(each)} - domains_of(state.spec)
     changed = changed_claims(state.spec or Spec(spec.name, ()), spec) if command.is_confined else set()
     claims = changed | (set() if state.drill else declared)
-    if command.is_confined and owner_of(here, command, state, spec.name):
+    if creator := owner_of(here, command, state, spec.name) if command.is_confined else b"":
         claims |= domains_of(replace(spec, services=tuple(service for service in spec.services if service.replicas)))
     if changed:
         _check_no_owner_is_down(here)
     if ports or claims:
         await _check_free(here, spec.name, claims, ports, needs_all=bool(changed))
-    elif not is_limited:
+    elif not (is_limited or creator):
         return
     for name in added_shared(state.spec, spec) if is_limited else ():
         reply = await _ask(here, name, key)
         if reply.get("has_lost") is True or (command.is_confined and reply.get("may_use") is not True):
             hint = f"send the output of '{shell_command('gary key {}', name)}' to an admin, or deploy a file without it"
             raise CommandError(ErrorCode.REFUSED, f"the key {key.hex()} has no access to {describe_shared(name)}", hint)
+    if creator and not opens_none and (more := replicas_in(spec) - replicas_in(state.spec)) > 0:
+        await check_containers(here, creator, spec.name, more)
     current = deployment or here.deployments.get(here.enrolment.id_of(spec.name))
     if current is not None and (deployment is None or current.state.effective != state.effective):
         message = f"cannot change {spec.name}: it has just been changed"

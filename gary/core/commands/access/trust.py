@@ -11,7 +11,7 @@ from gary.core.access.trust import tokens
 from gary.core.access.trust.ca_rotation import OVERLAP_S_MIN
 from gary.core.access.trust.invitations import USES_MAX, ClusterInvitation, TooManyInvitations
 from gary.core.access.trust.ledger_entries import PatternGrant
-from gary.core.commands.access.grant_json import grant_row
+from gary.core.commands.access.grant_json import grant_row, pattern_grant_row
 from gary.core.commands.command import Command, failing_as
 from gary.core.commands.deployment_lookup import command_recipients
 from gary.core.commands.node_interface import CommandedNode
@@ -54,11 +54,7 @@ async def trust(here: CommandedNode, command: Command) -> TrustReply:
         "expelled": [_describe_expulsion(here, node) for node in ledger.expulsions],
         "operators": sorted({each.operator.hex() for each in wide}),
         "grants": [grant_row(here, each.operator, each) for each in wide],
-        "pattern_grants": [
-            {**grant_row(here, each.operator, each), "pattern": each.pattern, "domains": list(each.domains)}
-            for each in grants
-            if isinstance(each, PatternGrant)
-        ],
+        "pattern_grants": [pattern_grant_row(here, each) for each in grants if isinstance(each, PatternGrant)],
     }
 
 

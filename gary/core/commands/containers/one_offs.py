@@ -106,6 +106,13 @@ class OneOffs:
             await save(here, command, deployment, draft)
             request = await read_request(here, command, deployment)
             _check_no_obstacle(here, deployment, request)
+        if command.is_confined and (creator := deployment.state.creator):
+            from gary.core.commands.access.preview_limits import check_containers, grant_terms, within_limits
+
+            await check_containers(here, creator, deployment.name, 1)
+            limits, _ = grant_terms(here, creator, deployment.name)
+            request = replace(request, service=within_limits(request.service, limits))
+            _check_no_obstacle(here, deployment, request)
         session = _Session(here, command, deployment, request)
         self._sessions[session.id] = session
         work = here.tasks.start(session.follow())
