@@ -45,7 +45,6 @@ from gary.spec.floating_addresses import checked_address
 from gary.spec.host_data import is_network_volume, source_of, sources
 from gary.spec.limits import COUNT_MAX, NAME, REPLICAS_MAX
 from gary.spec.model import (
-    NO_MONITOR_S,
     Constraint,
     EndpointMode,
     FailureAction,
@@ -715,7 +714,7 @@ def _update(deploy: Entries, field: str, scope: str, actions: Iterable[str], pro
     readers: dict[str, tuple[str, Reader]] = {
         "order": ("order", lambda node: Order(one_of(*Order)(node))),
         "delay": ("delay_s", parsed(values.duration_s)),
-        "monitor": ("monitor_s", lambda node: parsed(values.duration_s)(node) or NO_MONITOR_S),
+        "monitor": ("monitor_s", parsed(values.duration_s)),
         "failure_action": ("failure_action", lambda node: FailureAction(one_of(*actions)(node))),
         "max_failure_ratio": ("failure_ratio_max", parsed(values.ratio)),
     }

@@ -7,12 +7,17 @@ from typing import Any, Final
 
 from gary.core.deployments.documents.document_entries import SPECS, Place
 from gary.core.deployments.documents.fact_values import pack, unpack
-from gary.migration import access, promise_marks, service_labels
+from gary.migration import access, promise_marks, service_labels, special_values
 from gary.migration.specs import migrated_spec
 from gary.spec import encode
 
 STEPS: Final[Mapping[str, tuple[Callable[[str, Any], Any], ...]]] = {
     "promises": (promise_marks.marks_to_fields,),
+    "members": (special_values.membership,),
+    "memory": (special_values.memory,),
+    "volumes": (special_values.location,),
+    "backups": (special_values.backup,),
+    "restores": (special_values.restore,),
     "adjustments": (service_labels.adjustment,),
     "guests": (access.endpoint,),
     "operators": (access.grant,),

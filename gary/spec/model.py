@@ -241,22 +241,18 @@ class FailureAction(StrEnum):
     ROLLBACK = "rollback"
 
 
-NO_MONITOR_S = 0.001
-"""The ``monitor_s`` of ``monitor: 0s``. Every release has stored 0 for a file without that key."""
-
-
 @dataclass(frozen=True, slots=True)
 class Update:
     """The settings of a rolling update or rollback.
 
     - ``delay_s``: the wait between groups of replicas.
-    - ``monitor_s``: how long each new container is monitored for failure; 0 for the default.
+    - ``monitor_s``: how long each new container is monitored for failure; None for the default.
     - ``failure_ratio_max``: the fraction of containers that may fail before the update fails.
     """
 
     order: Order = Order.STOP_FIRST
     delay_s: float = 0.0
-    monitor_s: float = 0.0
+    monitor_s: float | None = None
     failure_action: FailureAction = FailureAction.PAUSE
     failure_ratio_max: float = 0.0
 

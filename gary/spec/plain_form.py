@@ -161,8 +161,6 @@ def _without_defaults(value: Any, prototype: Any, skip: set[str]) -> dict[str, A
 
 
 def plain_value(value: Any) -> Any:
-    if isinstance(value, Replicate) and value.is_default_explicit:
-        return _without_defaults(value, Replicate(), {"is_default_explicit"}) | {"every_s": value.every_s}
     if type(value) in _PROTOTYPES:
         return _without_defaults(value, _PROTOTYPES[type(value)], {"volumes"} if isinstance(value, Pin) else set())
     if isinstance(value, tuple):

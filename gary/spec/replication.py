@@ -16,7 +16,7 @@ class Replicate:
     ``max_data_loss_s``: with ``partition: failover``, the age of the oldest copy that may take over automatically.
     ``history_bytes``: the disk space that older snapshots may occupy on each host.
     ``size_bytes``: the space that the data can use without waiting for its disk image to grow; 0 means the default.
-    ``is_default_explicit``: the user has asked for ``EVERY_S``. The encoded spec then has the key ``every_s``.
+    ``is_default_explicit``: the user has asked for ``EVERY_S``.
     """
 
     copies: int = 2

@@ -23,8 +23,8 @@ The records, by table and name:
                  invitation/<id>    [uses_max, expires_s, vouches, [node, ...], is_revoked]
                  expired            [Unix time, ...]: the expiries that are final (``trust.expiries``)
     deployment   homes/<deployment> [[node, slot, turn, since, [source, ...], host, hostname, is_adopted, image_key,
-                                    pin], ...]: leftover volumes of a deployment that this node no longer holds
-                                    (``retained_data``)
+                                    pin, is_of_run], ...]: leftover volumes of a deployment that this node no longer
+                                    holds (``retained_data``)
                  directories/<deployment>
                                     [[key, instance, identity, disk_hash, has_data, slot, target, volume], ...]: where
                                     this host has seen the deployment's data (``known_directories``)
@@ -273,7 +273,7 @@ def put_sets(name: str, sets: Sequence[Iterable[str]]) -> Write:
     return _put(Table.DEPLOYMENT, name, list(map(sorted, sets))) if sets else DeleteRecord(Table.DEPLOYMENT, name)
 
 
-HomeFields = tuple[NodeId, Slot, int, int, tuple[str, ...], str, str, bool, str, str]
+HomeFields = tuple[NodeId, Slot, int, int, tuple[str, ...], str, str, bool, str, str, bool]
 
 
 def read_homes(records: Records) -> dict[DeploymentId, list[HomeFields]]:
@@ -283,10 +283,22 @@ def read_homes(records: Records) -> dict[DeploymentId, list[HomeFields]]:
         homes = unpack_or_none(raw)
         for home in homes if isinstance(homes, list) else ():
             match home:
-                case [str(node), str(slot), int(turn), int(since), list(sources), str(host), *later]:
-                    hostname, _, key, pin = (each if isinstance(each, str) else "" for each in (*later, *[""] * 4)[:4])
-                    fields = (node, slot, turn, since, tuple(map(str, sources)), host, hostname, later[1:2] == [True])
-                    found.setdefault(deployment, []).append((*fields, key, pin))
+                case [
+                    str(node),
+                    str(slot),
+                    int(turn),
+                    int(since),
+                    list(sources),
+                    str(host),
+                    str(hostname),
+                    bool(is_adopted),
+                    str(key),
+                    str(pin),
+                    bool(is_of_run),
+                    *_,
+                ]:
+                    fields = (node, slot, turn, since, tuple(map(str, sources)), host, hostname, is_adopted)
+                    found.setdefault(deployment, []).append((*fields, key, pin, is_of_run))
     return found
 
 

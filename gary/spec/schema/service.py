@@ -47,7 +47,6 @@ from gary.spec.readers import (
     instance_of,
     integer,
     list_of,
-    map_of,
     matching,
     number,
     one_of,
@@ -55,7 +54,7 @@ from gary.spec.readers import (
     set_of,
     word_of,
 )
-from gary.spec.replication import EVERY_S, Replicate
+from gary.spec.replication import Replicate
 from gary.spec.schedules import checked_schedule
 from gary.spec.schema.backups import read_backup_method
 from gary.spec.schema.mounts import DIGEST, read_files, read_mount
@@ -226,6 +225,7 @@ _REPLICATE = instance_of(
             "max_data_loss_s": SECONDS,
             "history_bytes": BYTES,
             "size_bytes": BYTES,
+            "is_default_explicit": flag,
         }
     ),
 )
@@ -237,7 +237,7 @@ def _replicate(value: object, path: str) -> Replicate:
         raise SpecError(f"{path}.every_s", f"must be at least {limits.SNAPSHOT_INTERVAL_MIN_S:g}")
     if replicate.max_data_loss_s <= replicate.every_s:
         raise SpecError(f"{path}.max_data_loss_s", "must be greater than every_s")
-    return replace(replicate, is_default_explicit=map_of(value, path).get("every_s") == EVERY_S)
+    return replicate
 
 
 def _setting(setting: Setting) -> Read:

@@ -12,7 +12,6 @@ from gary.cli.deploy.progress_output import service_summaries
 from gary.model.frozen_text import EXITED
 from gary.runtime.memory import Behaviour
 from gary.spec import Dependency, Order, RestartCondition, RestartPolicy, Service, Update
-from gary.spec.model import NO_MONITOR_S
 from tests.simulations.deploy.test_update_config import START_FIRST_UPDATE, Shop, orders, shop_of, web
 from tests.simulations.notifications.test_notifications import Phone
 from tests.simulations.support import Safely, is_whole, soak
@@ -67,9 +66,9 @@ def shop() -> Iterator[Releases]:
     assert safely.violations == []
 
 
-@pytest.mark.parametrize(("monitor_s", "gaps_s"), [(0.0, (5, 0)), (10.0, (10, 10)), (NO_MONITOR_S, (0, 0))])
+@pytest.mark.parametrize(("monitor_s", "gaps_s"), [(None, (5, 0)), (10.0, (10, 10)), (0.0, (0, 0))])
 def test_by_default_only_the_first_replica_is_watched_and_with_monitor_each(
-    shop: Releases, monitor_s: float, gaps_s: tuple[int, int]
+    shop: Releases, monitor_s: float | None, gaps_s: tuple[int, int]
 ) -> None:
     shop.begin(web("old", Update(), 3))
     assert shop.release(web("good", Update(monitor_s=monitor_s), 3)) is Progress.WHOLE

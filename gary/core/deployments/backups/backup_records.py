@@ -134,29 +134,21 @@ def decode_backup(node: str, fields: object) -> BackupRecord:
             int(size_bytes),
             str(failure),
             str(warning),
-            *rest,
-        ] if is_node_id(node) and all(0 <= time_s < 2**36 for time_s in (since_s, at_s, good_at_s)):
-            record = BackupRecord(
-                node, repository, since_s, at_s, is_opened, good, good_at_s, size_bytes, failure, warning, _check(rest)
-            )
-            return _with_dates(record, rest[1:])
-    raise ValueError("invalid record of a backup")
-
-
-def _check(trailing: Sequence[object]) -> RepositoryCheck:
-    match trailing:
-        case [[int(number), int(passed), int(at_s), str(damage), *_], *_] if all(
-            0 <= value < 2**36 for value in (number, passed, at_s)
+            [int(number), int(passed), int(checked_s), str(damage), *_],
+            [int(ahead_s), int(good_ahead_s), *_],
+            *_,
+        ] if (
+            is_node_id(node)
+            and all(0 <= each < 2**36 for each in (since_s, at_s, good_at_s, number, passed, checked_s))
+            and 0 <= ahead_s <= at_s
+            and 0 <= good_ahead_s <= good_at_s
         ):
-            return RepositoryCheck(number, passed, at_s, damage)
-    return RepositoryCheck()
-
-
-def _with_dates(record: BackupRecord, trailing: Sequence[object]) -> BackupRecord:
-    match trailing:
-        case [[int(ahead_s), int(good_s), *_], *_] if 0 <= ahead_s <= record.at_s and 0 <= good_s <= record.good_at_s:
-            return replace(record, ahead_s=ahead_s, good_ahead_s=good_s)
-    return record
+            record = BackupRecord(
+                node, repository, since_s, at_s, is_opened, good, good_at_s, size_bytes, failure, warning
+            )
+            check = RepositoryCheck(number, passed, checked_s, damage)
+            return replace(record, check=check, ahead_s=ahead_s, good_ahead_s=good_ahead_s)
+    raise ValueError("invalid record of a backup")
 
 
 def encode_restore(record: RestoreRecord) -> list[object]:
@@ -171,31 +163,31 @@ def encode_restore(record: RestoreRecord) -> list[object]:
 def decode_restore(node: str, fields: object) -> RestoreRecord:
     """Decode the result of ``encode_restore``. Raises ``ValueError`` if it is malformed."""
     match fields:
-        case [str(restore), [*placed], [*done], str(loading), dict(failed), str(failure), [*set_aside], *rest] if (
-            is_node_id(node)
-        ):
-            indexes = tuple(index for index in placed if isinstance(index, int))
+        case [
+            str(restore),
+            [*placed],
+            [*done],
+            str(loading),
+            dict(failed),
+            str(failure),
+            [*set_aside],
+            [[*repeated], [*partial], *_],
+            [str(copy), [*staged], [*unused], [*loaded], [*kept], *_],
+            *_,
+        ] if is_node_id(node) and _COPY_ID.fullmatch(copy):
             reasons = tuple((str(slot), str(reason)) for slot, reason in failed.items())
-            slots, names = tuple(map(str, done)), tuple(map(str, set_aside))
-            record = RestoreRecord(node, restore, indexes, slots, loading, reasons, failure, names, *_repeats(rest))
-            return _with_steps(record, rest[1:])
+            first = (node, restore, _indexes(placed), _texts(done), loading, reasons, failure, _texts(set_aside))
+            steps = (copy, _indexes(staged), _texts(unused), _texts(loaded), tuple(map(_kept_state, kept)))
+            return RestoreRecord(*first, _texts(repeated), _texts(partial), *steps)
     raise ValueError("invalid record of a restore")
 
 
-def _repeats(trailing: Sequence[object]) -> tuple[tuple[Slot, ...], tuple[str, ...]]:
-    match trailing:
-        case [[[*repeated], [*partial], *_], *_]:
-            return tuple(map(str, repeated)), tuple(map(str, partial))
-    return (), ()
+def _indexes(values: Sequence[object]) -> tuple[int, ...]:
+    return tuple(index for index in values if isinstance(index, int))
 
 
-def _with_steps(record: RestoreRecord, trailing: Sequence[object]) -> RestoreRecord:
-    match trailing:
-        case [[str(copy), [*staged], [*unused], [*loaded], [*kept], *_], *_] if _COPY_ID.fullmatch(copy):
-            indexes = tuple(index for index in staged if isinstance(index, int))
-            record = replace(record, unused=tuple(map(str, unused)), loaded=tuple(map(str, loaded)))
-            return replace(record, copy=copy, staged=indexes, kept=tuple(map(_kept_state, kept)))
-    return record
+def _texts(values: Sequence[object]) -> tuple[str, ...]:
+    return tuple(map(str, values))
 
 
 def _kept_state(fields: object) -> KeptState:

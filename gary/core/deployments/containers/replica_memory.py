@@ -17,7 +17,7 @@ from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import live_promises
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.memory_needs import UNKNOWN_BYTES, measured_bytes, memory_need, overlap_bytes
-from gary.core.deployments.scheduling.memory_records import NO_HOST, MemoryRecord
+from gary.core.deployments.scheduling.memory_records import MemoryRecord
 from gary.core.deployments.scheduling.placement import DEFAULT_MEMORY_BYTES
 from gary.core.deployments.updates.choose_settings import is_job, wanted_fingerprint
 from gary.core.deployments.updates.start_first import StartFirst
@@ -169,7 +169,7 @@ class ReplicaMemory:
             sibling_bytes = measured_bytes(state, own.slot)
             if run.used_bytes + STEP_BYTES <= sibling_bytes and self._node.clock.now < run.since + STARTUP_S:
                 return None
-            last = MemoryRecord(0, own.slot, instance, NO_HOST if sibling_bytes else own.node, DEFAULT_MEMORY_BYTES)
+            last = MemoryRecord(0, own.slot, instance, "" if sibling_bytes else own.node, DEFAULT_MEMORY_BYTES)
         size_bytes = run.filter.size_bytes(last.used_bytes, run.used_bytes, self._node.clock.now)
         if (last.host, last.used_bytes) == (own.node, size_bytes):
             return None

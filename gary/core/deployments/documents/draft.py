@@ -226,11 +226,11 @@ class Draft:
 
     def invite_owner(self, node: NodeId) -> None:
         """Invite a node that has data from an earlier deploy, so that it reports the slots (see ``State.unheard``)."""
-        self._writes[MEMBERS, node] = pack([MemberRole.INVITED, node])
+        self._writes[MEMBERS, node] = pack([MemberRole.INVITED, self._node, True])
 
     def forget(self, node: NodeId, *, is_unheard: bool = False) -> None:
         """Remove a member that has been down too long. ``is_unheard``: slots still wait for its data."""
-        self._writes[MEMBERS, node] = pack([MemberRole.FORGOTTEN, node if is_unheard else self._node])
+        self._writes[MEMBERS, node] = pack([MemberRole.FORGOTTEN, self._node, is_unheard])
 
     def promise(self, promise: Promise) -> None:
         assert promise.node == self._node
@@ -279,7 +279,7 @@ class Draft:
         loan = [claim.lender] if claim.lender else []
         key = hashlib.blake2b(pack([self._instance, claim.name, claim.index, *loan]), digest_size=8).hexdigest()
         self._writes[VOLUMES, f"{self._node}/{key}"] = pack(
-            [claim.name, claim.index, claim.node, claim.since, claim.turn, *loan]
+            [claim.name, claim.index, claim.node, claim.since, claim.turn, claim.lender, claim.is_of_run]
         )
 
     def move(self, move: MoveOrder) -> None:

@@ -165,12 +165,12 @@ def read_early_data(key: str, raw: bytes) -> tuple[tuple[Claim, ...], tuple[tupl
 
 
 def read_membership(key: str, raw: bytes) -> tuple[NodeId, DocumentMember]:
-    role, inviter, *_ = unpack(raw)
+    role, inviter, *later = unpack(raw)
     if not isinstance(role, str):
         raise TypeError("invalid member role: expected a string")
     # A node with a role that this Gary version does not know counts as a member.
     return _node(key), DocumentMember(
-        MemberRole(role) if role in set(MemberRole) else MemberRole.MEMBER, _node(inviter)
+        MemberRole(role) if role in set(MemberRole) else MemberRole.MEMBER, _node(inviter), later[:1] == [True]
     )
 
 
@@ -246,9 +246,9 @@ def read_adoption(key: str, raw: bytes) -> tuple[Slot, bool]:
 
 
 def read_location(key: str, raw: bytes) -> Location:
-    name, index, node, since, turn, *later = unpack(raw)
-    lender = str(later[0]) if later else ""
-    return Location(str(name), str(index), _node(node) if node else "", _count(since), _count(turn), lender)
+    name, index, node, since, turn, lender, is_of_run, *_ = unpack(raw)
+    node = _node(node) if node else ""
+    return Location(str(name), str(index), node, _count(since), _count(turn), str(lender), is_of_run is True)
 
 
 def read_terminal_status(key: str, raw: bytes) -> TerminalStatus:

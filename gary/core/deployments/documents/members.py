@@ -27,10 +27,11 @@ GONE = (MemberRole.LEFT, MemberRole.FORGOTTEN)
 
 @dataclass(frozen=True, slots=True)
 class DocumentMember:
-    """A node's membership entry. ``inviter``: the node that added it, or the node itself (see ``State.unheard``)."""
+    """A node's membership entry. ``inviter``: the node that added it. ``is_unheard``: see ``State.unheard``."""
 
     role: MemberRole
     inviter: NodeId
+    is_unheard: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,7 +19,7 @@ from gary.core.deployments.backups.backup_records import BackupRecord, RestoreRe
 from gary.core.deployments.backups.lineage_records import Lineage
 from gary.core.deployments.containers.crash_records import CrashLoop
 from gary.core.deployments.containers.exit_records import Exits, TerminalStatus
-from gary.core.deployments.documents.members import GONE, DocumentMember, Grant, MemberRole
+from gary.core.deployments.documents.members import GONE, DocumentMember, Grant
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.drills.drill_records import DrillRecord
 from gary.core.deployments.generations.adjustment_records import Adjustment
@@ -548,10 +548,7 @@ class State(Derivable):
 
         Gossip reports these nodes first, but forgets a node that is down for days. The document keeps them.
         """
-        named = (MemberRole.INVITED, MemberRole.FORGOTTEN)
-        return frozenset(
-            node for node, member in self.members.items() if member.role in named and member.inviter == node
-        )
+        return frozenset(node for node, member in self.members.items() if member.is_unheard)
 
     @cached_property
     def holders(self) -> tuple[NodeId, ...]:

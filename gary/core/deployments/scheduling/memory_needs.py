@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.scheduling.memory_records import NO_HOST, MemoryRecord
+from gary.core.deployments.scheduling.memory_records import MemoryRecord
 from gary.core.deployments.scheduling.placement import DEFAULT_MEMORY_BYTES, requirement
 from gary.core.deployments.volumes.home_nodes import home_of
 from gary.core.host.memory_room import MIB, NO_NEED, MemoryNeed, combined
@@ -31,7 +31,7 @@ def memory_need(state: State, slot: Slot) -> MemoryNeed:
         must_fit = size_bytes > DEFAULT_MEMORY_BYTES and not (record and record.is_waived)
         last_hosts = [record.host] if record else [each.node for each in state.by_slot.get(slot, ())]
         own_hosts = {home_of(state, slot), *(() if is_added(state, slot) else last_hosts)}
-        return MemoryNeed(limited(size_bytes), 0, must_fit, tuple(sorted(own_hosts - {"", NO_HOST})))
+        return MemoryNeed(limited(size_bytes), 0, must_fit, tuple(sorted(own_hosts - {""})))
     small_bytes = limited(DEFAULT_MEMORY_BYTES)
     if any(promise.once_healthy for promise in state.by_slot.get(slot, ())):
         return MemoryNeed(small_bytes)
@@ -59,8 +59,8 @@ def waiver(state: State, slot: Slot) -> MemoryRecord | None:
     """Return the record that lets ``slot`` start on its next host in any case; None if it has no measured size."""
     if state.effective is None or not state.wants(slot) or not (size_bytes := measured_bytes(state, slot)):
         return None
-    last = state.memory_use.get(slot) or MemoryRecord(0, slot, state.effective.instance, NO_HOST, size_bytes)
-    return replace(last, turn=last.turn + 1, host=NO_HOST if is_added(state, slot) else last.host, is_waived=True)
+    last = state.memory_use.get(slot) or MemoryRecord(0, slot, state.effective.instance, "", size_bytes)
+    return replace(last, turn=last.turn + 1, host="" if is_added(state, slot) else last.host, is_waived=True)
 
 
 def group_need(state: State, slots: Iterable[Slot]) -> MemoryNeed:

@@ -6,8 +6,6 @@ from dataclasses import dataclass
 
 from gary.model.identity import NodeId, Slot, is_node_id
 
-NO_HOST: NodeId = "0" * 32
-"""The host in the record of an added replica. Any node that runs the replica replaces that record."""
 _NUMBER_MAX = 2**56
 
 
@@ -15,6 +13,7 @@ _NUMBER_MAX = 2**56
 class MemoryRecord:
     """``slot`` of the deployment's ``instance`` has used ``used_bytes`` on ``host``. The highest ``turn`` counts.
 
+    The ``host`` of an added replica is empty. Any node that runs the replica replaces that record.
     ``is_waived``: an operator lets the replica start on its next host, even if that has too little memory.
     """
 
@@ -34,7 +33,7 @@ def decode_memory(key: str, fields: object) -> MemoryRecord:
     """Decode the result of ``encode_memory`` under the key ``NODE/SLOT``. Raises ``ValueError`` if it is malformed."""
     match fields:
         case [int(turn), str(instance), str(host), int(used_bytes), bool(is_waived), *_] if (
-            is_node_id(host) and 0 <= turn < _NUMBER_MAX and 0 <= used_bytes < _NUMBER_MAX
+            (not host or is_node_id(host)) and 0 <= turn < _NUMBER_MAX and 0 <= used_bytes < _NUMBER_MAX
         ):
             return MemoryRecord(turn, key.partition("/")[2], instance, host, used_bytes, is_waived)
     raise ValueError("invalid record of a replica's memory")

@@ -11,7 +11,6 @@ from gary.model.identity import Slot, service_of
 from gary.spec import Condition, FailureAction, MountType, Order, RestartPolicy, RuntimeName, Service, Spec, Update
 from gary.spec.derived import derived
 from gary.spec.host_data import memory_volumes, source_of
-from gary.spec.model import NO_MONITOR_S
 
 
 def plan(state: State, service: Service) -> Update:
@@ -34,7 +33,7 @@ def is_monitored(state: State, service: Service, *, is_restart: bool = False) ->
     """Whether the updates of ``service`` have statuses. Jobs and restarts have them only with an ``update_config``."""
     if service.schedule or state.spec is None:
         return False
-    is_configured = service.update not in (Update(), Update(monitor_s=NO_MONITOR_S))
+    is_configured = service.update not in (Update(), Update(monitor_s=0.0))
     return is_configured or not (is_restart or is_job(state.spec, service))
 
 

@@ -21,7 +21,6 @@ from gary.core.deployments.updates.update_records import UpdateStage, UpdateStat
 from gary.model.identity import Generation, Slot, service_of, slot_order
 from gary.model.reasons import ReasonCode, exited
 from gary.spec import FailureAction, Mode, Service
-from gary.spec.model import NO_MONITOR_S
 
 FIRST_WATCH_S = 5.0
 """Without ``monitor``, a new version is watched for this long until one replica has passed."""
@@ -30,8 +29,8 @@ FIRST_WATCH_S = 5.0
 def watch_s(state: State, view: ClusterView, status: UpdateStatus) -> float:
     """Return how long the slot's new container must stay healthy before the update goes on."""
     name = service_of(status.slot)
-    if monitor_s := plan(state, state.services[name]).monitor_s:
-        return monitor_s if monitor_s > NO_MONITOR_S else 0.0
+    if (monitor_s := plan(state, state.services[name]).monitor_s) is not None:
+        return monitor_s
     is_known = _is_current(state, status.before, name) or _has_passed(state, view, name)
     return 0.0 if is_known else FIRST_WATCH_S
 

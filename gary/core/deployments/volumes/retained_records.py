@@ -56,16 +56,17 @@ def homes_to_retain(
     homes += _released_without_successor(last) if state.is_removed else ()
     listed = {Location(n, index_of(h.slot), h.node, h.since, h.turn) for h in homes for n in locations.names(h.sources)}
     homes += [
-        HomeRecord(
-            claim.node, f"{_NO_SERVICE}/{claim.index}", claim.turn, claim.since, (claim.name,), name_of(claim.node)
-        )
-        for claim in locations.newest()
-        if claim.node and claim not in listed
+        _without_slot(claim, name_of(claim.node)) for claim in locations.newest() if claim.node and claim not in listed
     ]
     homes = [replace(home, hostname=_without_name(state, state.hostname_of(home.slot))) for home in homes]
     homes = [_with_image(last, replace(home, is_adopted=home.slot in adopted)) for home in homes]
     others = [h for h in homes if state.is_removed and h.node != node and (h.node not in expelled or h.slot in copied)]
     return [*(replace(home, node="") for home in homes if home.node == node), *others]
+
+
+def _without_slot(claim: Location, host: str) -> HomeRecord:
+    slot = f"{_NO_SERVICE}/{claim.index}"
+    return HomeRecord(claim.node, slot, claim.turn, claim.since, (claim.name,), host, is_of_run=claim.is_of_run)
 
 
 def last_version(state: State, name: str) -> Service | None:
@@ -122,7 +123,7 @@ def report_retained(state: State, node: NodeId, retained: Iterable[HomeRecord], 
         for name in state.data.locations.names(home.sources):
             known = state.data.locations.find(name, index)
             if known is None or known.rank < (home.since, home.turn):
-                draft.locate(Location(name, index, home.node or node, home.since, home.turn))
+                draft.locate(Location(name, index, home.node or node, home.since, home.turn, is_of_run=home.is_of_run))
         recorded, moved = state.data.recorded_homes.get(slot), state.data.latest_moves.get(slot)
         if service_of(slot) == _NO_SERVICE:
             continue

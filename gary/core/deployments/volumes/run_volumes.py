@@ -15,8 +15,6 @@ from gary.core.deployments.volumes.volume_locations import Location, since_after
 from gary.model.identity import NodeId
 
 _INDEX: Final = "1"
-_TURN: Final = 1 << 20
-"""Marks the claim of a run. No replica's data changes its home that often."""
 
 
 def node_with(state: State, source: str) -> NodeId:
@@ -27,11 +25,11 @@ def node_with(state: State, source: str) -> NodeId:
 def claim_for_run(state: State, draft: Draft, sources: Iterable[str], node: NodeId) -> None:
     assert state.effective is not None
     for name in state.data.locations.names(sources):
-        since = since_after(state.data.locations.claims_to((name,), _INDEX), state.effective.clock, _TURN)
-        draft.locate(Location(name, _INDEX, node, since, _TURN))
+        since = since_after(state.data.locations.claims_to((name,), _INDEX), state.effective.clock, 1)
+        draft.locate(Location(name, _INDEX, node, since, 1, is_of_run=True))
 
 
 def run_data_on(state: State, node: NodeId) -> list[str]:
     """Return the volumes and paths whose newest data a run has written on ``node``."""
-    claims = (claim for claim in state.located if claim.turn == _TURN and claim.node == node)
+    claims = (claim for claim in state.located if claim.is_of_run and claim.node == node)
     return sorted({claim.name for claim in claims if state.data.locations.find(claim.name, claim.index) == claim})

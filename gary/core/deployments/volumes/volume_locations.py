@@ -30,6 +30,7 @@ class HomeRecord:
     ``hostname``: the slot's hostname. Only ``retained_data`` sets it, and leaves out the application's name.
     ``is_adopted``: the slot is in ``State.data.adopted``. Only ``retained_data`` sets that too.
     ``image_key`` and ``pin``, also only there: a hash of the image's name, and the image that wrote the data, as JSON.
+    ``is_of_run``, also only there: that of the ``Location`` which the record keeps.
     """
 
     node: NodeId
@@ -42,6 +43,7 @@ class HomeRecord:
     is_adopted: bool = False
     image_key: str = ""
     pin: str = ""
+    is_of_run: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +62,8 @@ class MoveOrder:
 class Location:
     """A claim that ``node`` has the newest data of a volume or path. An empty ``node`` means that it was released.
 
-    ``since`` and ``turn`` are those of ``HomeRecord``. ``lender``: see ``borrowed_data``.
+    ``since`` and ``turn`` are those of ``HomeRecord``. ``lender``: see ``borrowed_data``. ``is_of_run``: see
+    ``run_volumes``.
     """
 
     name: str
@@ -69,6 +72,7 @@ class Location:
     since: int
     turn: int
     lender: str = ""
+    is_of_run: bool = False
 
     @property
     def rank(self) -> tuple[int, int]:

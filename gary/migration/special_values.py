@@ -1,0 +1,55 @@
+"""Give a field to what format 8 said through a special value, and add the fields that earlier writers lacked. No IO."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Final
+
+_TURN_OF_RUN: Final = 1 << 20
+_NO_HOST: Final = "0" * 32
+_NO_MONITOR_S: Final = 0.001
+_DEFAULT_EVERY_S: Final = 60
+
+
+def update_and_replicate(spec: dict[str, Any]) -> None:
+    for service in spec["services"].values():
+        for settings in (service.get("update", {}), service.get("rollback", {})):
+            if settings.get("monitor_s") == _NO_MONITOR_S:
+                settings["monitor_s"] = 0.0
+        if service.get("replicate", {}).get("every_s") == _DEFAULT_EVERY_S:
+            service["replicate"]["is_default_explicit"] = True
+
+
+def membership(key: str, fields: list[Any]) -> list[Any]:
+    """A node whose data was awaited was its own inviter."""
+    role, inviter = fields
+    return [role, inviter, True] if inviter == key and role in ("invited", "forgotten") else fields
+
+
+def memory(key: str, fields: list[Any]) -> list[Any]:
+    turn, instance, host, *rest = fields
+    return [turn, instance, "" if host == _NO_HOST else host, *rest]
+
+
+def location(key: str, fields: list[Any]) -> list[Any]:
+    """The turn of a run's claim stays, so that its rank does."""
+    return _completed(fields, 5, ["", fields[4] == _TURN_OF_RUN])
+
+
+def retained_homes(homes: Any) -> Any:
+    if not isinstance(homes, list) or not all(isinstance(home, list) and len(home) >= 6 for home in homes):
+        return homes
+    return [_completed(home, 6, ["", False, "", "", home[2] == _TURN_OF_RUN]) for home in homes]
+
+
+def backup(key: str, fields: list[Any]) -> list[Any]:
+    return _completed(fields, 9, [[0, 0, 0, ""], [0, 0]])
+
+
+def restore(key: str, fields: list[Any]) -> list[Any]:
+    return _completed(fields, 7, [[[], []], ["", [], [], [], []]])
+
+
+def _completed(fields: list[Any], fixed: int, defaults: Sequence[Any]) -> list[Any]:
+    """Return ``fields`` with the ``defaults`` that it lacks after the first ``fixed`` ones."""
+    return [*fields, *defaults[len(fields) - fixed :]]
