@@ -8,10 +8,9 @@ from typing import Any
 
 import pytest
 
-from gary.model.errors import CommandError
 from gary.runtime.base import ContainerState
 from gary.spec import Mode, Mount, MountType, Network, Partition, Service, Spec, to_json
-from gary.spec.hostnames import LABEL, with_hostnames
+from gary.spec.hostnames import with_hostnames
 from simulations.cluster import Cluster
 from simulations.faults.replication import OFTEN
 from simulations.host import Host
@@ -19,7 +18,7 @@ from tests.simulations.backups.test_backups import GIVEN, Site
 from tests.simulations.backups.test_backups import shop as with_backups
 from tests.simulations.networks.test_names import Containers
 from tests.simulations.replicated import VOLUME, Replicated
-from tests.simulations.support import cluster_of, deployed, first_of, settled
+from tests.simulations.support import cluster_of, first_of, settled
 
 pytestmark = pytest.mark.long
 
@@ -115,9 +114,9 @@ def test_a_stated_hostname_is_not_part_of_the_stored_spec() -> None:
     cluster = settled(cluster_of(1, 1), with_hostnames(shop(), {"db/1": COMPOSE_ID}))
     assert cluster.answer(cluster.hosts[0], "deploy", {"spec": to_json(shop())})["generation"] == 1
 
-    invalid = shop(replace(DB, service_labels=((LABEL, "1=two/words"),)))
-    with pytest.raises(CommandError, match="REPLICA=HOSTNAME"):
-        deployed(cluster, cluster.hosts[0], invalid)
+    invalid = to_json(shop())
+    invalid["services"]["db"]["hostnames"] = {"1": "two/words"}
+    assert "must be a hostname" in cluster.command(cluster.hosts[0], "deploy", {"spec": invalid}).error.message
 
 
 @pytest.mark.parametrize(
