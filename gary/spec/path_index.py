@@ -13,6 +13,9 @@ class PathIndex:
         self._paths = set(paths)
         self._sorted = sorted(self._paths)
 
+    def __contains__(self, path: str) -> bool:
+        return path in self._paths
+
     def __iter__(self) -> Iterator[str]:
         return iter(self._sorted)
 
@@ -25,6 +28,10 @@ class PathIndex:
     def around(self, path: str) -> list[str]:
         """Return the paths that are ``path`` or have it inside, the innermost first."""
         return [outer for outer in dict.fromkeys(_ancestors(path)) if outer in self._paths]
+
+    def near(self, path: str) -> set[str]:
+        """Return the paths that are inside or around ``path``."""
+        return {*self.around(path), *self.inside(path)}
 
     def overlaps(self, path: str) -> bool:
         return bool(self.around(path) or self.inside(path))

@@ -6,7 +6,8 @@ The records outlive a deployment's document, so they have hashes in place of vol
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import astuple, dataclass
 from enum import Enum, auto
 from pathlib import PurePosixPath
@@ -86,6 +87,7 @@ class KnownDirectories:
 
     def __init__(self, records: Mapping[str, bytes], persist: Callable[[Sequence[Write]], None]) -> None:
         self._persist = persist
+        self._batched: DeploymentId = ""
         self._known: dict[DeploymentId, dict[str, KnownDirectory]] = {}
         for deployment, key, fields in read_directories(records):
             self._known.setdefault(deployment, {})[key] = KnownDirectory(*fields)
@@ -95,7 +97,21 @@ class KnownDirectories:
         return self._known.get(deployment, {})
 
     def save(self, deployment: DeploymentId, known: dict[str, KnownDirectory]) -> None:
-        if known != self._known.pop(deployment, {}):
-            self._persist([put_directories(deployment, [(key, *astuple(each)) for key, each in known.items()])])
+        if known != self._known.pop(deployment, {}) and deployment != self._batched:
+            self._write(deployment, known)
         if known:
             self._known[deployment] = known
+
+    @contextmanager
+    def one_write(self, deployment: DeploymentId) -> Iterator[None]:
+        """Persist the block's changes together, because each write has all the records of the deployment."""
+        before, self._batched = self.of(deployment), deployment
+        try:
+            yield
+        finally:
+            self._batched = ""
+        if (known := self.of(deployment)) != before:
+            self._write(deployment, known)
+
+    def _write(self, deployment: DeploymentId, known: Mapping[str, KnownDirectory]) -> None:
+        self._persist([put_directories(deployment, [(key, *astuple(each)) for key, each in known.items()])])

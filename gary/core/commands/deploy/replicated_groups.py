@@ -83,6 +83,8 @@ def _with_ties_named(spec: Spec, settled: Collection[str]) -> Spec:
 
 def _with_earlier_groups(spec: Spec, recorded: Mapping[str, str]) -> Spec:
     """Return ``spec`` with each unit in its ``recorded`` group if it still fits. Those that leave one stay together."""
+    if not any(replication_faults(unchanged := with_groups(spec, recorded))):
+        return unchanged
     successors: defaultdict[str, list[str]] = defaultdict(list)
     for unit in units_of(spec):
         groups = {name: recorded[name] for name in _names(unit) if name in recorded}

@@ -27,6 +27,7 @@ from gary.core.deployments.volumes.anonymous_volumes import WATCH_S, WriteWatch
 from gary.core.deployments.volumes.data_findings import DataFinding
 from gary.core.deployments.volumes.home_nodes import home_of
 from gary.core.deployments.volumes.watched_data import (
+    DataUsers,
     WatchedData,
     keeps_anonymous_data,
     needs,
@@ -252,7 +253,8 @@ class DataGate:
         def answered(found: Mapping[DataMount, Directory]) -> None:
             before = set(self._findings), dict(self._missing)
             if here.data_gate(self._id) is self and not self._sync.state.is_removed:
-                self._learn(request, found, running | self._running())
+                with here.directories.one_write(self._id):
+                    self._learn(request, found, running | self._running())
                 self.writes.learn(self._sync.state, list(request.anonymous), found)
             if before != (self._findings, self._missing):
                 here.evaluate(self._id)
@@ -276,8 +278,9 @@ class DataGate:
         """Compare a look with the records. ``running``: the slots that may have written meanwhile."""
         state, now, known = self._sync.state, self._node.clock.now, dict(self._known())
         mounts, slots = set(self._mounts()) & {*request.mounts}, request.anonymous.keys() & self._anonymous_slots()
+        writers = DataUsers(state, running.items())
         for mount in sorted(each for each in {*known, *found} if each in mounts or each.slot in slots):
-            if any(needs(state, slot, service, mount) for slot, service in running.items()):
+            if writers.first(mount):
                 self._used_since.setdefault(mount, now)
             else:
                 self._used_since.pop(mount, None)
@@ -367,12 +370,15 @@ class DataGate:
                     yield mount, each
 
     def _known_mounts(self, services: Services) -> dict[DataMount, KnownDirectory]:
-        state = self._sync.state
-        return {m: known for m, known in self._known() if any(needs(state, *each, m) for each in services.items())}
+        users = DataUsers(self._sync.state, services.items())
+        return {mount: known for mount, known in self._known() if users.first(mount)}
 
     def _remember(self, mount: DataMount, known: KnownDirectory | None) -> None:
-        others = {key: each for key, each in self._node.directories.of(self._id).items() if key != key_of(mount)}
-        self._node.directories.save(self._id, others | ({key_of(mount): known} if known else {}))
+        key, records = key_of(mount), self._node.directories.of(self._id)
+        if records.get(key) != known:
+            others = dict(records)
+            others.pop(key, None)
+            self._node.directories.save(self._id, others | ({key: known} if known else {}))
         self._missing.pop(mount, None)
 
     def _forget_moved_data(self) -> None:

@@ -8,7 +8,7 @@ data over outranks the claims that it knows.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -156,6 +156,12 @@ class VolumeLocations:
         claims = (*self._claims_of_homes(state), *state.located)
         for claim in sorted(claims, key=lambda claim: (-claim.since, -claim.turn, not claim.node, claim.node)):
             self._claims.setdefault(claim.index, []).append(claim)
+        self._positions: dict[tuple[str, str], list[int]] = {}
+        for index, ranked in self._claims.items():
+            for position, claim in enumerate(ranked):
+                self._positions.setdefault((claim.name, index), []).append(position)
+        self._claimed = PathIndex(name for name, _ in self._positions)
+        self._all_written = PathIndex(name for names in self._written.values() for name in names)
         self._caches.update(self._paths_on_other_hosts(state, proven))
         self._borrowed = {claim.name for claim in state.located if claim.lender}
         self._caches -= self._borrowed
@@ -194,11 +200,11 @@ class VolumeLocations:
         return [*sorted(self._borrowed & {*self.names(sources(service))}), *read] if self._borrowed else read
 
     def is_written(self, name: str) -> bool:
-        return any(name in written for written in self._written.values())
+        return name in self._all_written
 
     def is_covered(self, name: str) -> bool:
         """Whether a service writes ``name``, or a path inside or around it."""
-        return any(overlaps((name,), written) for written in self._written.values())
+        return self._all_written.overlaps(name)
 
     def newest(self) -> list[Location]:
         """Return the winning claim to every volume and path."""
@@ -207,12 +213,13 @@ class VolumeLocations:
 
     def find(self, source: str, index: str) -> Location | None:
         """Return the winning claim to exactly this volume or path."""
-        name = source.removeprefix(self._prefix)
-        return next((claim for claim in self._claims.get(index, ()) if claim.name == name), None)
+        positions = self._positions.get((source.removeprefix(self._prefix), index))
+        return self._claims[index][positions[0]] if positions else None
 
     def claims_to(self, mounted: Iterable[str], index: str) -> list[Location]:
-        names = self.names(mounted)
-        return [claim for claim in self._claims.get(index, ()) if overlaps((claim.name,), names)]
+        near = {claimed for name in self.names(mounted) for claimed in self._claimed.near(name)}
+        positions = (position for name in near for position in self._positions.get((name, index), ()))
+        return [self._claims[index][position] for position in sorted(positions)]
 
     def used_by(self, slot: Slot, service: Service) -> list[Location]:
         """Return where the data is that a container of ``service`` mounts, as far as it has ever been written."""
@@ -220,22 +227,20 @@ class VolumeLocations:
             return []
         together = (slot, *self._together(slot))
         lowest, written = min(map(index_of, together), key=int), self.names(sources(service))
+        of_group = set[str]().union(*(self._written.get(service_of(each), ()) for each in together))
         found: list[Location] = []
         for name in names:
-            has_writer = any(name in self._written.get(service_of(each), ()) for each in together)
-            fallback = lowest if name in written or has_writer else "1"
+            fallback = lowest if name in written or name in of_group else "1"
             first = index_of(slot) if name in written else lowest
-            found += self._parts(name, first, together) or self._parts(name, fallback, together)
+            found += self._parts(name, first, slot, of_group) or self._parts(name, fallback, slot, of_group)
         return found
 
-    def _parts(self, name: str, index: str, together: tuple[Slot, ...]) -> list[Location]:
-        """Return the winning claims to ``name``, and to the paths inside it, for the first slot of ``together``."""
-        own = {name}.union(*(self._written.get(service_of(slot), ()) for slot in together))
+    def _parts(self, name: str, index: str, slot: Slot, of_group: Container[str]) -> list[Location]:
+        """Return the winning claims to ``name`` and the paths inside it. ``of_group``: what tied slots write."""
         # Services whose paths are only nested, and not shared, each have their own.
-        claims = [
-            claim for claim in self.claims_to((name,), index) if claim.name in own or not self.is_written(claim.name)
-        ]
-        home = self._homes.get(together[0])
+        near = self.claims_to((name,), index)
+        claims = [each for each in near if each.name == name or each.name in of_group or not self.is_written(each.name)]
+        home = self._homes.get(slot)
         if home is not None and name in self.names(home.sources):
             # A first start elsewhere, as in a network partition, has not taken this slot's data with it.
             later = (claim for claim in claims if claim.rank > (home.since, home.turn) and claim.node != home.node)
@@ -254,7 +259,7 @@ class VolumeLocations:
             found = [] if service is None else self.used_by(slot, service)
             if service is not None and service.name in self._sharing and has_home(service):
                 known = [claim.name for claim in found if claim.node]
-                if service.replicate or not all(overlaps((name,), known) for name in self._written[service.name]):
+                if service.replicate or not all(map(PathIndex(known).overlaps, self._written[service.name])):
                     stopped = sorted(name for name in self._sharing[service.name] if not self._services[name].replicas)
                     for other in (*self._together(slot), *(f"{name}/{index_of(slot)}" for name in stopped)):
                         found += self.used_by(other, self._services[service_of(other)])

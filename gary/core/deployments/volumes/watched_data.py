@@ -5,7 +5,7 @@ A named volume or path belongs to no single slot, so its ``DataMount`` has none 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from posixpath import normpath
 
@@ -16,10 +16,12 @@ from gary.core.deployments.scheduling.data_affinity import may_have_anonymous_da
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.core.deployments.volumes.data_places import has_any_data, is_abandoned, where
 from gary.core.deployments.volumes.mount_places import place_of
+from gary.core.deployments.volumes.volume_locations import Location
 from gary.model.identity import NodeId, Slot, is_one_off_name, service_of
 from gary.spec import Mount, Partition, Service, has_home, sources
 from gary.spec.host_data import has_initial_contents, is_anonymous, is_within, source_of, written_data
 from gary.spec.limits import CREATE_HOST_PATH
+from gary.spec.path_index import PathIndex
 from gary.volumes.base import DataKind, DataMount
 
 
@@ -44,16 +46,38 @@ def watched_data(state: State, node: NodeId) -> WatchedData:
     written = {_data_of(state, mount): source_of(mount) for service in versions for mount in _lasting(state, service)}
     for name in sorted({claim.name for claim in newest}.difference(state.data.locations.names(written.values()))):
         written |= dict.fromkeys(_data_named(state, name), name)
-    promised = [(promise.slot, state.versions.promised(promise)) for promise in state.promises_of(node)]
+    promised = DataUsers(state, ((own.slot, state.versions.promised(own)) for own in state.promises_of(node)))
+    current = DataUsers(state, state.services.items())
+    claims: dict[str, list[Location]] = {}
+    for claim in newest:
+        claims.setdefault(claim.name, []).append(claim)
     for mount, name in zip(written, state.data.locations.names(written.values()), strict=True):
-        claims = [claim for claim in newest if claim.name == name]
-        indexes = [claim.index for claim in claims if claim.node == node]
-        (data.stored if indexes else data.elsewhere if claims else data.unclaimed).add(mount)
-        stopped = ((f"{each.name}/{index}", each) for index in indexes for each in state.services.values())
-        users = (slot for slot, service in (*promised, *stopped) if service and needs(state, slot, service, mount))
-        if mount not in data.elsewhere and (user := next(users, "")):
+        indexes = [claim.index for claim in claims.get(name, ()) if claim.node == node]
+        (data.stored if indexes else data.elsewhere if name in claims else data.unclaimed).add(mount)
+        stopped = f"{service}/{indexes[0]}" if indexes and (service := current.first(mount)) else ""
+        if mount not in data.elsewhere and (user := promised.first(mount) or stopped):
             data.needed[mount] = user
     return data
+
+
+class DataUsers:
+    """Asks ``needs`` of many slots at once."""
+
+    def __init__(self, state: State, services: Iterable[tuple[Slot, Service | None]]) -> None:
+        self._state = state
+        self._services = [(slot, service) for slot, service in services if service is not None]
+        self._first: dict[str, int] = {}
+        for position, (_, service) in enumerate(self._services):
+            for name in _needed_names(state, service):
+                self._first.setdefault(name, position)
+        self._index = PathIndex(self._first)
+
+    def first(self, data: DataMount) -> Slot:
+        """Return the first slot that needs ``data``, or an empty string."""
+        if data.kind is DataKind.ANONYMOUS:
+            return next((slot for slot, service in self._services if needs(self._state, slot, service, data)), "")
+        positions = [self._first[name] for name in self._index.inside(data.name)]
+        return self._services[min(positions)][0] if positions else ""
 
 
 def _data_named(state: State, name: str) -> list[DataMount]:
@@ -68,8 +92,12 @@ def needs(state: State, slot: Slot, service: Service, data: DataMount) -> bool:
     if data.kind is DataKind.ANONYMOUS:
         others = (normpath(mount.target) for mount in service.mounts if not is_anonymous(mount))
         return data.slot == slot and data.name not in (*others, *service.exclude_data)
+    return any(is_within(name, data.name) for name in _needed_names(state, service))
+
+
+def _needed_names(state: State, service: Service) -> Iterator[str]:
     read = (mount for mount in service.mounts if mount.read_only and mount.payload is None)
-    return any(is_within(_data_of(state, mount).name, data.name) for mount in (*_lasting(state, service), *read))
+    return (_data_of(state, mount).name for mount in (*_lasting(state, service), *read))
 
 
 def _lasting(state: State, service: Service) -> Iterator[Mount]:

@@ -105,7 +105,8 @@ def _units(
     """Yield the units, without their copies."""
     coming = replace(state, specs={Generation("", 0, "0"): spec}, groups=())
     together = [{service_of(slot) for slot in groups[0]} for groups in replicas_by_services(coming)]
-    together += [{name} for name in coming.services if not any(name in names for names in together)]
+    tied = set[str]().union(*together)
+    together += [{name} for name in coming.services if name not in tied]
     for names in together:
         services, wanted = [coming.services[name] for name in sorted(names)], dict[str, Wanted]()
         slots = [slot for slot in (take_over.replaced if take_over else ()) if service_of(slot) in names]

@@ -15,6 +15,7 @@ from gary.core.deployments.volumes.volume_locations import overlaps
 from gary.model.identity import NodeId, Slot, service_of
 from gary.runtime.base import volume_name
 from gary.spec import Mode, Mount, MountType, Service, Spec
+from gary.spec.derived import derived
 from gary.spec.host_data import (
     EMPTY,
     has_initial_contents,
@@ -81,19 +82,32 @@ def services_with_new_data(state: State, spec: Spec) -> list[Service]:
 
 def writes(service: Service, path: str) -> bool:
     """Whether ``service`` writes to the relative bind mount of ``path``."""
-    return any(mount.beside == path and has_initial_contents(service, mount) for mount in service.mounts)
+    return path in _written_relative_paths(service)
+
+
+@derived
+def _written_relative_paths(service: Service) -> set[str]:
+    return {mount.beside for mount in service.mounts if has_initial_contents(service, mount)}
 
 
 def slots_writing(state: State, mount: Mount, homes: Mapping[Slot, NodeId]) -> dict[NodeId, Slot]:
     """Return the nodes on which a service writes to ``mount``, including those that ``homes`` assigns, with a slot."""
-    names = {name for name, service in state.services.items() if writes(service, mount.beside)}
     found: dict[NodeId, Slot] = {}
-    for slot in sorted({*state.current_replicas, *state.active_promises, *stored_data(state)}):
-        if service_of(slot) in names:
-            nodes = [homes.get(each) or home_of(state, each) for each in (slot, *slots_on_same_host(state, slot))]
-            nodes += [each.node for each in state.active_promises.get(slot, ()) if not state.data.is_superseded(each)]
-            found = dict.fromkeys(filter(None, nodes), slot) | found
+    for slot in _slots_by_path(state).get(mount.beside, ()):
+        nodes = [homes.get(each) or home_of(state, each) for each in (slot, *slots_on_same_host(state, slot))]
+        nodes += [each.node for each in state.active_promises.get(slot, ()) if not state.data.is_superseded(each)]
+        found = dict.fromkeys(filter(None, nodes), slot) | found
     return dict(sorted(found.items()))
+
+
+@derived
+def _slots_by_path(state: State) -> Mapping[str, list[Slot]]:
+    found: dict[str, list[Slot]] = {}
+    for slot in sorted({*state.current_replicas, *state.active_promises, *stored_data(state)}):
+        if service := state.services.get(service_of(slot)):
+            for path in _written_relative_paths(service):
+                found.setdefault(path, []).append(slot)
+    return found
 
 
 def without_empty_checkouts(state: State, spec: Spec) -> Spec:
