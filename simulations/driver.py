@@ -42,6 +42,7 @@ from gary.core.io.io_requests import (
     ContainerLoad,
     Dial,
     DiskFacts,
+    FindDatabases,
     FindKeptState,
     FindOutsideWrites,
     FindRouteLimits,
@@ -577,6 +578,8 @@ class Driver:
                 self._answer(host, life, MEASURE_S, number, UsageSeen(HOST_LOAD, loads))
             case FindOutsideWrites(ignored=ignored):
                 self._answer(host, life, INSPECT_S, number, sorted({*host.outside_writes} - {*ignored}))
+            case FindDatabases(container_ids=ids):
+                self._answer(host, life, INSPECT_S, number, host.projects.databases(ids))
             case SetOomVictims(containers=containers):
                 host.oom_victims.update(containers)
                 self._answer(host, life, INSPECT_S, number, None)

@@ -14,6 +14,8 @@ from gary.core.io.io_requests import AddressRequest, IoFailure
 from gary.core.nodes.inventory import FindOnHost
 from gary.core.volumes.path_search import salted_hash
 from gary.runtime.base import Container, StartRequest
+from gary.spec.host_data import EMPTY
+from gary.spec.host_needs import NeedKind
 from simulations.clock import Clock
 from simulations.host import Host
 from simulations.network import Network
@@ -105,7 +107,9 @@ class Lan:
 
     def _find(self, host: Host, request: FindOnHost, done: Done) -> None:
         lacking = {salted_hash(request.salt, each) for each in host.lacking}
-        done(tuple(lacking.isdisjoint(need[1:]) for need in request.needs))
+        filled = {salted_hash(request.salt, path) for path, imprint in host.files.own.items() if imprint != EMPTY}
+        is_met = (need[0] != NeedKind.PATH_FILES or need[-1] in filled for need in request.needs)
+        done(tuple(met and lacking.isdisjoint(need[1:]) for need, met in zip(request.needs, is_met, strict=True)))
 
     def _release(self, host: Host, address: str, done: Done) -> None:
         host.floating.pop(address, None)

@@ -33,6 +33,7 @@ from gary.core.deployments.documents.members import MemberRole
 from gary.core.deployments.documents.membership_proofs import digest, proof_of_instance
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.documents.stored_documents import salvaged
+from gary.core.deployments.scheduling.slot_needs import hosts_with_files
 from gary.core.deployments.volumes.data_gate import DataGate
 from gary.core.deployments.volumes.retained_records import homes_to_retain
 from gary.core.events import EventLog
@@ -179,7 +180,13 @@ class Node:
         self.log_readers: dict[int, LogReader] = {}
         self.joining: Future[JoinFailed | None] | None = None
         self.volumes = Volumes(self.clock, self.tasks)
-        self.inventory = Inventory(self.clock, self.tasks, self.random_hex)
+        self.inventory = Inventory(
+            self.clock,
+            self.tasks,
+            self.random_hex,
+            lambda: self.cluster.alive,
+            lambda path: hosts_with_files((each.state for each in self.deployments.values()), path),
+        )
         self.engines = Engines(
             runtimes, self.next_number, self.emit, self.events.tell, are_named=settings.names_runtimes
         )

@@ -55,6 +55,7 @@ HANDLERS: Final[Mapping[str, str]] = {
     "SetOomVictims": "resources.memory.set_victims",
     "MeasureLogs": "resources.measure_logs",
     "FindOutsideWrites": "resources.find_outside_writes",
+    "FindDatabases": "resources.find_databases",
     "FreezeContainer": "resources.freeze",
     "StartCanary": "resources.start_canary",
     "SurveyEngine": "projects.survey",

@@ -158,6 +158,14 @@ class Container:
 
 
 @dataclass(frozen=True, slots=True)
+class Database:
+    """The data of ``program`` in a container's ``directory``."""
+
+    program: str
+    directory: str
+
+
+@dataclass(frozen=True, slots=True)
 class Volume:
     """A snapshot of a volume, as reported by the runtime.
 
@@ -586,6 +594,9 @@ class LayeredRuntime(Protocol):
 
         Temporary files, logs and the ``ignored`` paths do not count. Raises ``OSError``.
         """
+
+    async def databases(self, container_id: str) -> tuple[Database, ...]:
+        """Return the databases that have files in the layer. Raises ``OSError`` or ``EngineUnavailable``."""
 
 
 @runtime_checkable

@@ -10,8 +10,9 @@ import re
 from collections.abc import Collection, Iterable
 from typing import Final
 
+from gary.runtime.base import Database
 from gary.runtime.linux.writable_layer import is_temporary
-from gary.runtime.other_containers import Database, LayerFiles
+from gary.runtime.other_containers import LayerFiles
 from gary.spec.host_data import is_within
 
 PATHS_MAX: Final = 8

@@ -12,7 +12,7 @@ from posixpath import normpath
 from typing import Any, Final
 
 from gary.model.identity import normalized_name
-from gary.runtime.base import volume_name
+from gary.runtime.base import Database, volume_name
 from gary.spec import Mount, MountType, Service
 from gary.spec.host_data import host_path_of, written_data
 from gary.transfer.images.image_identity import source_of
@@ -121,12 +121,6 @@ class EngineSurvey:
     containers: tuple[OtherContainer, ...] = ()
     volumes: tuple[OtherVolume, ...] = ()
     attachments: tuple[OtherAttachment, ...] = ()
-
-
-@dataclass(frozen=True, slots=True)
-class Database:
-    program: str
-    directory: str
 
 
 @dataclass(frozen=True, slots=True)

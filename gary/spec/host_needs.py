@@ -7,7 +7,7 @@ from ipaddress import IPv6Address
 from typing import Final, NamedTuple
 
 from gary.spec.floating_addresses import ip_of
-from gary.spec.host_data import host_path_of
+from gary.spec.host_data import host_path_of, is_system_path, source_of
 from gary.spec.limits import CREATE_HOST_PATH
 from gary.spec.model import Mode, Port, RuntimeName, Service
 from gary.spec.stops import as_started
@@ -23,6 +23,8 @@ class NeedKind(StrEnum):
     ADDRESS = "address"
     DEVICE = "device"
     PATH = "path"
+    PATH_FILES = "path_files"
+    """Files in a path that the service does not fill itself. It is needed only while some host has any there."""
     VOLUME = "volume"
     BACKUPS = "backups"
     """The directory of a backup repository."""
@@ -35,6 +37,8 @@ class Need(NamedTuple):
     name: str
 
     def __str__(self) -> str:
+        if self.kind is NeedKind.PATH_FILES:
+            return f"files in {self.name}"
         return f"the {self.kind} {'in ' * (self.kind is NeedKind.BACKUPS)}{self.name}"
 
     @property
@@ -63,6 +67,9 @@ def host_needs(service: Service) -> set[Need]:
             needs.add(Need(NeedKind.VOLUME, mount.external_name))
         elif not is_provided and mount.target not in service.exclude_data and (path := host_path_of(mount)):
             needs.add(Need(NeedKind.PATH, path))
+            is_given = mount.read_only or source_of(mount) in service.same_everywhere
+            if is_given and mount.target not in service.include_data and not is_system_path(mount):
+                needs.add(Need(NeedKind.PATH_FILES, path))
     return needs
 
 

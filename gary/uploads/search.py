@@ -15,7 +15,7 @@ from gary.core.host.host_policy import HostUse, Policy, is_time_zone_path
 from gary.core.volumes.path_search import HIDDEN, NETWORK, PROJECT, HashedPath, Search, SearchShared, salted_hash
 from gary.spec.host_data import is_application_path, is_within
 from gary.system import shares
-from gary.uploads.content_hashes import SIZE_BYTES_MAX, content_hash_of
+from gary.uploads.content_hashes import SIZE_BYTES_MAX, content_hash_of, is_ignored
 from gary.uploads.network_storage import is_on_network
 
 LISTED_MAX = 100_000
@@ -54,6 +54,24 @@ def find_path(salt: str, trail: tuple[str, ...], policy: Policy) -> str | None:
         return ""
     shares.reach(path, shares.GLANCE_S)
     return path
+
+
+def has_files(path: str) -> bool:
+    """Whether ``path`` is or has anything but empty directories and placeholders. Raises ``OSError``."""
+    pending = [os.path.realpath(path)]
+    for _ in range(LISTED_MAX):
+        if not pending:
+            return False
+        shares.enter(directory := pending.pop(), shares.GLANCE_S)
+        try:
+            with os.scandir(directory) as entries:
+                for entry in (each for each in entries if not is_ignored(each.name)):
+                    if not entry.is_dir(follow_symlinks=False) or len(pending) >= LISTED_MAX:
+                        return True
+                    pending.append(entry.path)
+        except NotADirectoryError:
+            return True
+    return True
 
 
 def _content_hash(request: Search, sought: HashedPath, deadline: float) -> str:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from typing import Any
 
 from gary.core.io.io_requests import IoFailure, ProjectRequest
 from gary.core.io.project_requests import AdoptVolumes, FindLayerFiles, RemoveNetworks, StopOthers
+from gary.runtime.base import Database
 from gary.runtime.layer_files import layer_files
 from gary.runtime.other_containers import OtherAttachment, OtherContainer, OtherVolume
 
@@ -19,7 +21,7 @@ class Projects:
     """``stopped``: the names of the containers of each request to stop some. ``stop_error``: why such requests fail.
 
     ``adopted``: the anonymous volumes that each slot was given, by mount path.
-    ``changed``: what ``docker diff`` lists for each container, by name.
+    ``changed``: what ``docker diff`` lists for each container, by name. Those of Gary are listed by ID.
     """
 
     containers: list[OtherContainer] = field(default_factory=list)
@@ -29,6 +31,9 @@ class Projects:
     stop_error: str = ""
     adopted: dict[str, dict[str, str]] = field(default_factory=dict)
     changed: dict[str, list[str]] = field(default_factory=dict)
+
+    def databases(self, ids: Iterable[str]) -> dict[str, tuple[Database, ...]]:
+        return {id: layer_files(self.changed[id], ()).databases if id in self.changed else () for id in ids}
 
     def answer(self, request: ProjectRequest[Any]) -> tuple[float, object]:
         """Perform ``request``. Return how long that takes, and the result."""

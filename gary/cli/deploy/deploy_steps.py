@@ -151,11 +151,13 @@ def wait_and_report(
     for line in (*replica_warnings(status), *copy_warnings(client, name, status)):
         print_stderr(line)
     if "host_loss" in answer:  # The plan cannot know the volumes of an image that has not run yet.
-        from gary.core.client.image_volumes import anonymous_data_warning
+        from gary.core.client.image_volumes import anonymous_data_warning, database_warning
 
         planned = {row["service"] for row in answer["host_loss"]}
         for service in (each for each in status.get("bound_by_anonymous_volumes", ()) if each not in planned):
             print_stderr(f"warning: {anonymous_data_warning(service)}")
+        for service in (each for each in status.get("bound_by_databases", ()) if each not in planned):
+            print_stderr(f"warning: {database_warning(service)}")
     healthy = sum(service["healthy"] for service in status["services"])
     completed = sum(slot.get("job") == "completed" for slot in status["slots"])
     scheduled = sum(slot["reason_code"] == ReasonCode.SCHEDULED for slot in status["slots"])

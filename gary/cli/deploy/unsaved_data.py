@@ -118,11 +118,6 @@ def _redis(container: _Container, *, variable: str = "", config: str = "") -> st
         fix = "add '--appendonly yes' to its command" if words else "set 'command: --appendonly yes'"
     else:
         fix = f"add '--appendonly yes' to the variable {variable}"
-    if container.mount_at(directory) is None:
-        fix += (
-            f", and add '{directory}' to its volumes; newer images declare no volume and lose that directory with "
-            "their container, so save it with 'gary cp' before you deploy"
-        )
     return (
         "saves as rarely as once an hour, so a power loss or a failover loses its newer data; if it has data, "
         f"first run 'redis-cli config set appendonly yes' in its container, or it will start EMPTY; then {fix}"

@@ -38,3 +38,10 @@ def anonymous_data_warning(service: str) -> str:
         f"{service} will not move if its host fails, unless it leaves its anonymous volumes unwritten; add "
         "'replicate: true' to its x-gary to keep copies, or 'partition: heal' if they are only a cache"
     )
+
+
+def database_warning(service: str) -> str:
+    return (
+        f"{service} will not move if its host fails, because it has a database outside its mounts; give it a volume, "
+        "or add 'partition: heal' to its x-gary if that is only a cache"
+    )

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from gary.core.io.base import IoRequest, T, T_co
 from gary.network.base import Peer, PrivateNetwork, Taken, Wanted
-from gary.runtime.base import Attachment, Volume
+from gary.runtime.base import Attachment, Database, Volume
 from gossip.transport import Credentials
 
 if TYPE_CHECKING:
@@ -200,6 +200,14 @@ class FindOutsideWrites(IoRequest[Sequence[str]]):
     container_id: str
     within_s: float
     ignored: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class FindDatabases(IoRequest[Mapping[str, tuple[Database, ...]]]):
+    """Request for the databases that each of these containers has outside its mounts, by its ID."""
+
+    runtime: str
+    container_ids: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)

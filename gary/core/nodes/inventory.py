@@ -2,6 +2,8 @@
 
 Hosts gain and lose these at any time, so nothing is stored. A decision asks the hosts again when their answers are old.
 They get only salted hashes (rule 2). A host that does not answer is not known to lack anything (rule 5).
+
+A host lacks the files of a path only if another one has some. The promises remember that for a host that is down.
 """
 
 from __future__ import annotations
@@ -49,7 +51,18 @@ class _Answer(NamedTuple):
 
 
 class Inventory:
-    def __init__(self, clock: Clock, tasks: Tasks, random_hex: Callable[[int], str]) -> None:
+    """``alive()`` returns the live nodes, and ``promised_files(path)`` those whose promises list a filled path."""
+
+    def __init__(
+        self,
+        clock: Clock,
+        tasks: Tasks,
+        random_hex: Callable[[int], str],
+        alive: Callable[[], Iterable[NodeId]],
+        promised_files: Callable[[str], Collection[NodeId]],
+    ) -> None:
+        self._alive = alive
+        self._promised_files = promised_files
         self._clock = clock
         self._tasks = tasks
         self._random_hex = random_hex
@@ -58,6 +71,17 @@ class Inventory:
         self._forget_at = 0.0
 
     def has(self, node: NodeId, need: Need) -> bool | None:
+        """Whether ``node`` meets ``need``, or None if that is unknown."""
+        is_there = self.answer(node, need)
+        return is_there or (True if need.kind is NeedKind.PATH_FILES and not self.hosts_with(need) else is_there)
+
+    def hosts_with(self, need: Need) -> list[NodeId]:
+        """Return the nodes, up or down, that are known to have files in the path of ``need``."""
+        alive, promised = set(self._alive()), self._promised_files(need.name)
+        silent = (node for node in promised if node not in alive or self.answer(node, need) is None)
+        return sorted({*silent, *(node for node in alive if self.answer(node, need))})
+
+    def answer(self, node: NodeId, need: Need) -> bool | None:
         """Return the last answer of ``node``, or None if it has given none."""
         return answer.is_there if (answer := self._answers.get((node, need))) else None
 
@@ -112,7 +136,7 @@ class Inventory:
             self._forget_at = asked_at + FORGET_S
         for need, is_there in zip(needs, answers, strict=True):
             self._requests.pop((node, need), None)
-            known = is_there if isinstance(is_there, bool) else self.has(node, need)
+            known = is_there if isinstance(is_there, bool) else self.answer(node, need)
             self._answers[node, need] = _Answer(known, self._clock.now)
 
 

@@ -12,7 +12,7 @@ from gary.daemon.io_failures import fails_with
 from gary.network.floating.host_addresses import host_addresses
 from gary.spec.host_needs import NeedKind
 from gary.system import shares
-from gary.uploads.search import find_path
+from gary.uploads.search import find_path, has_files
 
 _NONLOCAL_BIND = Path("/proc/sys/net/ipv4/ip_nonlocal_bind"), Path("/proc/sys/net/ipv6/ip_nonlocal_bind")
 
@@ -34,6 +34,8 @@ def _has(request: FindOnHost, need: tuple[str, ...]) -> bool | None:
             return None if request.policy.forbids(Access.DEVICES) else _exists(salt, hashes, Policy())
         case [NeedKind.PATH | NeedKind.BACKUPS, *_]:
             return _exists(salt, hashes, request.policy)
+        case [NeedKind.PATH_FILES, *_]:
+            return _has_files(salt, hashes, request.policy)
     return None
 
 
@@ -41,4 +43,11 @@ def _exists(salt: str, trail: tuple[str, ...], policy: Policy) -> bool | None:
     try:
         return None if (path := find_path(salt, trail, policy)) is None else bool(path)
     except shares.ShareSilent:
+        return None
+
+
+def _has_files(salt: str, trail: tuple[str, ...], policy: Policy) -> bool | None:
+    try:
+        return None if (path := find_path(salt, trail, policy)) is None else bool(path) and has_files(path)
+    except OSError:  # A silent share, or a directory that only the engine may read.
         return None

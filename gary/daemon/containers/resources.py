@@ -10,6 +10,7 @@ from gary.core.host.host_checks import StartCanary
 from gary.core.io.fence_requests import FreezeContainer
 from gary.core.io.io_requests import (
     DiskFacts,
+    FindDatabases,
     FindKeptState,
     FindOutsideWrites,
     InspectDisk,
@@ -28,6 +29,7 @@ from gary.model.identity import NodeId
 from gary.runtime.base import (
     CheckedRuntime,
     ContainerRuntime,
+    Database,
     FreezingRuntime,
     LayeredRuntime,
     LogFileRuntime,
@@ -94,6 +96,15 @@ class HostResources:
         if isinstance(runtime, LayeredRuntime):
             found = await runtime.changed_directories(request.container_id, request.within_s, request.ignored)
         return IoFailure("the agent sees no overlay file system of the container") if found is None else found
+
+    @fails_with(RuntimeFailure, OSError)
+    async def find_databases(self, request: FindDatabases) -> dict[str, tuple[Database, ...]]:
+        runtime = self._runtimes[request.runtime]
+        return (
+            {id: await runtime.databases(id) for id in request.container_ids}
+            if isinstance(runtime, LayeredRuntime)
+            else {}
+        )
 
     @_handler
     async def freeze(self, request: FreezeContainer) -> bool:

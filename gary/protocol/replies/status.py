@@ -282,6 +282,7 @@ class VersionedFields(TypedDict, total=False):
     """
 
     bound_by_anonymous_volumes: list[str]
+    bound_by_databases: list[str]
     mixed_versions: list[ServiceVersion]
     anonymous_data: list[str]
     waiting: list[Fields]

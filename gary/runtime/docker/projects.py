@@ -96,9 +96,9 @@ class DockerProjects:
         entries = await self._connection.containers(all=True, filters={"label": [f"{COMPOSE_PROJECT}={project}"]})
         with self._connection.translated():
             ids = [str(entry["Id"]) for entry in entries if not _of_gary(entry)]
-        return dict(zip(ids, await asyncio.gather(*map(self._layer_files, ids)), strict=True))
+        return dict(zip(ids, await asyncio.gather(*map(self.files_in_layer, ids)), strict=True))
 
-    async def _layer_files(self, id: str) -> LayerFiles:
+    async def files_in_layer(self, id: str) -> LayerFiles:
         def targets(body: Any) -> list[str]:
             mounts = (mount["Destination"] for mount in body.get("Mounts") or ())
             return list(map(normpath, (*mounts, *(body["HostConfig"].get("Tmpfs") or ()))))

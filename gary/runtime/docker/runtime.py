@@ -7,6 +7,7 @@ Only ``remove_volume`` removes a volume. Every request has a timeout, and every 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
 from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
 from pathlib import Path
@@ -19,6 +20,7 @@ from gary.runtime.base import (
     Attachment,
     Capacity,
     Container,
+    Database,
     LogChunk,
     LogWindow,
     StartRequest,
@@ -316,6 +318,18 @@ class DockerRuntime:
         return await asyncio.to_thread(
             changed_directories, self._proc / str(detail.pid), time.time() - within_s, ignored
         )
+
+    async def databases(self, container_id: str) -> tuple[Database, ...]:
+        from gary.runtime.layer_files import layer_files
+        from gary.runtime.linux.writable_layer import written_files
+
+        detail, files = self._inventory.details.get(container_id), None
+        if detail is not None and is_in_container(detail.pid, container_id, self._proc):
+            with contextlib.suppress(PermissionError, FileNotFoundError, ProcessLookupError):  # The engine can tell.
+                files = await asyncio.to_thread(written_files, self._proc / str(detail.pid))
+        if files is None:
+            return (await self.projects().files_in_layer(container_id)).databases
+        return (await asyncio.to_thread(layer_files, files, ())).databases
 
     async def usage(self, container_ids: Collection[str]) -> Mapping[str, Usage]:
         return await self._inventory.read_each(container_ids, "stats", {"stream": 0, "one-shot": 1}, stats.usage_of)

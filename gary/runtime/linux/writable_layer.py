@@ -1,4 +1,4 @@
-"""Find where a container has recently changed files outside its mounts.
+"""Find the files that a container has written outside its mounts.
 
 This reads the upper directory of the container's overlay file system. ``docker diff`` has the same files, but without
 their times. It also walks the whole image, and may lock the container meanwhile, which would delay a freeze.
@@ -11,9 +11,12 @@ import os
 import posixpath
 import re
 import time
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from itertools import islice
 from pathlib import Path
+from typing import TypeVar
+
+T = TypeVar("T")
 
 ENTRIES_MAX = 20_000
 """One look reads at most this many entries, so it can miss changes in a larger layer."""
@@ -23,6 +26,7 @@ DIRECTORIES_MAX = 32
 _TEMPORARY_DIRECTORY = re.compile(
     r"(.*[._-])?(te?mp|caches?|logs?)|run|locks?|__pycache__|node_modules|\.npm", re.IGNORECASE
 )
+_LIBRARIES = re.compile(r"__pycache__|node_modules|site-packages|\.npm")
 _TEMPORARY_FILE = re.compile(
     r".*([._-]log([._-][0-9].*|\.gz|\.old)?|\.(te?mp|pid|lock|pyc|swp|out|err|cache)|_history)|sess_.*", re.IGNORECASE
 )
@@ -50,14 +54,29 @@ def changed_directories(process: Path, since_s: float, ignored: Collection[str])
     """
     if (upper := upper_directory((process / "mountinfo").read_bytes())) is None:
         return None
-    entries = islice(_entries(upper, None, "/", ignored), ENTRIES_MAX)
+    entries = islice(_entries(upper, None, "/", ignored, _TEMPORARY_DIRECTORY, _changed_s), ENTRIES_MAX)
     # A file with a time in the future was written before the clock was set back.
-    changed = {directory for directory, changed_s in entries if since_s < changed_s <= time.time()}
+    changed = {posixpath.dirname(path) for path, changed_s in entries if since_s < changed_s <= time.time()}
     return sorted(changed)[:DIRECTORIES_MAX]
 
 
-def _entries(name: str, parent: int | None, path: str, ignored: Collection[str]) -> Iterator[tuple[str, float]]:
-    """Yield each entry's directory and time of change, or 0 if it does not count. No link is followed."""
+def written_files(process: Path) -> list[str] | None:
+    """Like ``changed_directories``, but return all files, of any age. A database may be among the temporary ones."""
+    if (upper := upper_directory((process / "mountinfo").read_bytes())) is None:
+        return None
+    entries = _entries(upper, None, "/", (), _LIBRARIES, lambda entry: entry.is_file(follow_symlinks=False))
+    return [path for path, is_file in islice(entries, ENTRIES_MAX) if is_file]
+
+
+def _entries(
+    name: str,
+    parent: int | None,
+    path: str,
+    ignored: Collection[str],
+    skipped: re.Pattern[str],
+    read: Callable[[os.DirEntry[str]], T],
+) -> Iterator[tuple[str, T]]:
+    """Yield each entry's path with ``read(entry)``. No link is followed, and no ``skipped`` directory is entered."""
     descriptor = os.open(name, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=parent)
     try:
         with os.scandir(descriptor) as listing:
@@ -66,10 +85,10 @@ def _entries(name: str, parent: int | None, path: str, ignored: Collection[str])
             if (inner := posixpath.join(path, entry.name)) in ignored:
                 continue
             try:
-                yield path, _changed_s(entry)
-                is_skipped = inner.count("/") > DEPTH_MAX or _TEMPORARY_DIRECTORY.fullmatch(entry.name)
+                yield inner, read(entry)
+                is_skipped = inner.count("/") > DEPTH_MAX or skipped.fullmatch(entry.name)
                 if entry.is_dir(follow_symlinks=False) and not is_skipped:
-                    yield from _entries(entry.name, descriptor, inner, ignored)
+                    yield from _entries(entry.name, descriptor, inner, ignored, skipped, read)
             except OSError as error:  # The container may have removed or replaced the entry meanwhile.
                 if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):
                     raise
@@ -78,7 +97,7 @@ def _entries(name: str, parent: int | None, path: str, ignored: Collection[str])
 
 
 def _changed_s(entry: os.DirEntry[str]) -> float:
-    """A program can set a file's mtime, but not its ctime. An empty file is only a marker."""
+    """A program can set a file's mtime, but not its ctime. Temporary and empty files get 0."""
     if not entry.is_file(follow_symlinks=False) or _TEMPORARY_FILE.fullmatch(entry.name):
         return 0.0
     status = entry.stat(follow_symlinks=False)

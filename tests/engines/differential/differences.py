@@ -145,6 +145,12 @@ HOSTS = (
         "An empty directory would hide the loss of data.",
     ),
     Row(
+        "databases without a volume",
+        "A deploy that would replace [such a container](reference/data.md#databases-without-a-volume) is refused, "
+        "until the file says that it is a cache.",
+        "The data would be deleted with the container.",
+    ),
+    Row(
         "`volumes_from`",
         "Volumes that only the image declares are not shared, and anonymous volumes are refused.",
         "They belong to one container, and are unknown until it exists.",

@@ -70,3 +70,21 @@ def test_services_start_on_the_host_with_what_they_need_and_stay_there(hosts: Cl
         first.boot()
         hosts.eventually(lambda: where(hosts).get("admin/1") == [first.name], 60, "it returns with its host")
         second.machine.run(["ip", "address", "delete", f"{ADDRESS}/32", "dev", "lo"])
+
+
+def test_a_reader_runs_only_where_its_directory_has_files(hosts: Cluster) -> None:
+    first, second, third = hosts.start_agents(3)
+    with hosts.own_directories() as path:
+        for host in (first, second, third):
+            host.machine.run(["mkdir", "-p", str(path / "media/films"), str(path / "media/lost+found/1")])
+        third.machine.run(["touch", str(path / "media/films/one")])
+        file = application("home", player={"volumes": [f"{path}/media:/media:ro"], "deploy": {"replicas": 2}})
+        assert f"player can run only on {third.name}" in said(first, "deploy", str(hosts.write(file)))
+        assert where(hosts) == {"player/1": [third.name], "player/2": [third.name]}
+
+        third.power_off()
+        hosts.eventually(lambda: "does not have files in" in first.agent.run("status", "home").output, 60, "it waits")
+        assert hosts.count([first, second]) == 0
+        second.machine.run(["touch", str(path / "media/films/one")])
+        hosts.eventually(lambda: hosts.count([second]) == 2, 90, "it starts where the files are now")
+        assert hosts.count([first]) == 0

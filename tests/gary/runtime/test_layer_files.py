@@ -7,8 +7,9 @@ from pathlib import PurePosixPath
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gary.runtime.base import Database
 from gary.runtime.layer_files import PATHS_MAX, layer_files
-from gary.runtime.other_containers import Database, LayerFiles
+from gary.runtime.other_containers import LayerFiles
 from gary.spec.host_data import is_within
 
 

@@ -77,7 +77,12 @@ def test_what_gary_or_the_engine_creates_is_no_need():
     )
     devices = Device("/dev/dri", "/dev/dri"), Device("vendor.com/gpu=all", "")
     needs = host_needs(Service("web", mounts=mounts, devices=devices, exclude_data=("/d",)))
-    assert sorted(map(str, needs)) == ["the device /dev/dri", "the path /srv/media", "the volume books"]
+    assert sorted(map(str, needs)) == [
+        "files in /srv/media",
+        "the device /dev/dri",
+        "the path /srv/media",
+        "the volume books",
+    ]
 
 
 @given(st.integers(0, 1000), st.sampled_from(["", "a" * 32]), st.text(max_size=64))

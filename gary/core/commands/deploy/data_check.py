@@ -92,7 +92,7 @@ def _check_one_host(here: CommandedNode, state: State, after: State, slot: Slot)
         return
     data = described(needed, name_of)
     if (node := _anonymous_node(state, slot)) and node not in nodes:
-        nodes, data = nodes | {node}, f"{data}, anonymous volumes on {name_of(node)}"
+        nodes, data = nodes | {node}, f"{data}, anonymous volumes or a container's files on {name_of(node)}"
     if len(nodes) < 2:
         return
     names = {claim.name for claim in needed}
@@ -108,7 +108,7 @@ def _check_one_host(here: CommandedNode, state: State, after: State, slot: Slot)
 def _anonymous_node(state: State, slot: Slot) -> NodeId:
     """Return the node with the slot's anonymous volumes, if any, even while it is stopped or scaled down."""
     if promises := state.active_promises.get(slot):
-        return promises[0].node if promises[0].has_anonymous_data else ""
+        return promises[0].node if promises[0].has_unnamed_data else ""
     has_no_others = state.data.has_data(slot) and not sources(state.services[service_of(slot)])
     has_volumes = has_no_others or slot in state.data.adopted or slot in stopped_slots(state)
     return next(iter(where(state, slot)), "") if has_volumes else ""

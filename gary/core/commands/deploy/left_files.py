@@ -6,25 +6,22 @@ lists all other files. Compose's containers are kept, so none of them is deleted
 
 from __future__ import annotations
 
-import posixpath
-import re
 from collections.abc import Mapping
 from dataclasses import asdict, replace
-from itertools import pairwise
 from typing import TYPE_CHECKING, Final
 
 from gary.core.commands.command import Command
 from gary.core.commands.deploy.take_over_plan import TakeOverPlan, refuse
 from gary.core.commands.node_interface import CommandedNode
+from gary.core.deployments.volumes.layer_data import describe, lasting, setting_for_cache, unsaved_redis
 from gary.core.host.host_policy import Access
 from gary.core.io.project_requests import FindLayerFiles
 from gary.model.errors import CommandError, ErrorCode
 from gary.protocol import operations as ops
 from gary.protocol.reading import read
-from gary.runtime.other_containers import Database, LayerFiles, OtherContainer
-from gary.spec import Mode, MountType, Service, Spec, SpecError
-from gary.spec.caches import is_cache
-from gary.spec.host_data import is_within
+from gary.runtime.base import Database
+from gary.runtime.other_containers import LayerFiles, OtherContainer
+from gary.spec import Service, Spec, SpecError
 from gary.spec.readers import map_of
 from gary.text.shell_commands import shell_command
 
@@ -33,8 +30,6 @@ if TYPE_CHECKING:
 
 ANSWER_WAIT_S: Final = 25.0
 """The engine compares each container with its whole image. A client waits 30 s for a signed command."""
-_REDIS_IMAGE: Final = re.compile(r".*/(?:redis|valkey)(?:-stack(?:-server)?)?")
-_REDIS_SERVER: Final = re.compile(r"(?:.*/)?(?:redis|valkey)-server")
 
 
 async def with_left_files(here: CommandedNode, spec: Spec, plan: TakeOverPlan) -> TakeOverPlan:
@@ -43,9 +38,10 @@ async def with_left_files(here: CommandedNode, spec: Spec, plan: TakeOverPlan) -
     for container in (each for each in plan.containers if each.number):
         service = spec.service(container.service)
         assert service is not None
-        databases = found.get(container.id, LayerFiles()).databases or _unsaved_redis(container, service)
-        for database in (each for each in databases if not _is_disposable(service, each)):
-            cause = f"{container.name} has the data of {database.program} in {database.directory}, which is no volume"
+        targets = [mount.target for mount in container.mounts if mount.is_writable]
+        unsaved = unsaved_redis(service, container.repository, targets) if container.is_running else ()
+        for database in lasting(service, found.get(container.id, LayerFiles()).databases or unsaved):
+            cause = describe(container.name, database)
             refuse(spec, f"{cause}, so {service.name} would start empty", _advice(container, service, database))
     return replace(plan, left_files=found)
 
@@ -70,33 +66,11 @@ async def _ask_host(here: CommandedNode, spec: Spec, plan: TakeOverPlan) -> Mapp
         refuse(spec, cause, "check that 'docker diff' works for them on that host, and try again")
 
 
-def _unsaved_redis(container: OtherContainer, service: Service) -> tuple[Database, ...]:
-    """Redis may write its first file only when it stops, so one without any mount for it is known by its command."""
-    words = [word for each in (*(service.entrypoint or ()), *(service.command or ())) for word in each.split() or [""]]
-    is_default = not words or words[0].startswith("-") or words[0].endswith(".conf")
-    if not (any(map(_REDIS_SERVER.fullmatch, words)) or (is_default and _REDIS_IMAGE.fullmatch(container.repository))):
-        return ()
-    flags = {flag: value.strip("\"'") for flag, value in pairwise([*words, ""])}
-    saves = "--sentinel" not in flags and (flags.get("--save") != "" or flags.get("--appendonly") == "yes")
-    directory = posixpath.normpath(posixpath.join(service.working_dir or "/data", flags.get("--dir", "")))
-    # A config file or the image may name any directory.
-    is_known = "--dir" in flags or (bool(service.working_dir) and not any(word.endswith(".conf") for word in words))
-    targets = (mount.target for mount in container.mounts if mount.is_writable)
-    has_mount = any(is_within(directory, target) if is_known else target not in words for target in targets)
-    return (Database("Redis", directory),) if container.is_running and saves and not has_mount else ()
-
-
-def _is_disposable(service: Service, database: Database) -> bool:
-    in_memory = (posixpath.normpath(mount.target) for mount in service.mounts if mount.type is MountType.TMPFS)
-    return is_cache(service) or any(is_within(database.directory, target) for target in in_memory)
-
-
 def _advice(container: OtherContainer, service: Service, database: Database) -> str:
     copy = f"./{service.name}-data"
     stop = shell_command("docker stop {}", container.name)
     save = shell_command("sudo docker cp --archive {} {}", f"{container.name}:{database.directory}", copy)
-    may_heal = service.mode is Mode.REPLICATED and service.replicate is None
-    setting = "x-gary: {partition: heal}" if may_heal else f"tmpfs: {database.directory}"
+    setting = setting_for_cache(service, database)
     keep = (
         f"run '{stop}' and '{save}' in the project's directory on its host, add '{copy}:{database.directory}' to the "
         f"volumes of {service.name}, and run 'docker compose up -d'"

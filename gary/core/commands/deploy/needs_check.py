@@ -9,7 +9,7 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.placement import is_suitable
-from gary.core.deployments.scheduling.slot_needs import addresses_of, all_needs, needs_of
+from gary.core.deployments.scheduling.slot_needs import WITHOUT_FILES, addresses_of, all_needs, files_of, needs_of
 from gary.core.deployments.volumes.data_places import stored_data
 from gary.core.deployments.volumes.home_nodes import home_of, slots_on_same_host
 from gary.core.deployments.volumes.missing_mount_directories import without_used_directories
@@ -37,6 +37,7 @@ async def check_needs(here: CommandedNode, state: State, spec: Spec, *, is_dry_r
     for service in changed:
         check.addresses(service)
         check.data_paths(service)
+        check.files(service)
     return list(dict.fromkeys(note for service in described for note in check.notes(service)))
 
 
@@ -101,6 +102,18 @@ class _Check:
                     f"{self._named(lacking)}"
                 )
                 raise self._refusal(cause, "create the directory there; Gary does not, in case its disk is not mounted")
+
+    def files(self, service: Service) -> None:
+        """Refuse a service that could only run where a path is empty, while another host has files there."""
+        slots, inventory = self._slots(service), self.here.inventory
+        needs = files_of(self.coming, slots[0]) if service.replicas else []
+        homes = {home_of(self.state, slot) for slot in slots if needs and self.coming.data.has_data(slot)} - {""}
+        possible = (sorted(homes) or self._suitable(slots)) if needs else []
+        lacks = [inventory.lack(node, needs) for node in possible]
+        if lacks and all(lacks) and (lack := lacks[0]):
+            where = f"where {service.name} {'has its data' if homes else 'can run'} ({self._named(possible)})"
+            cause = f"{lack.name} has files on {self._named(inventory.hosts_with(lack))}, but none {where}"
+            raise self._refusal(cause, f"mount or copy the files there; if it can do without them, {WITHOUT_FILES}")
 
     def notes(self, service: Service) -> Iterator[str]:
         if service.mode is Mode.GLOBAL or not service.replicas or len(self.here.cluster.alive) < 2:

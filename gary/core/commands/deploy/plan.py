@@ -9,6 +9,7 @@ from gary.core.commands.deploy import replication_check
 from gary.core.commands.deploy import warnings as deploy_warnings
 from gary.core.commands.deploy.client_notes import client_notes
 from gary.core.commands.deploy.data_check import check_data_stays_reachable
+from gary.core.commands.deploy.database_check import check_databases_stay
 from gary.core.commands.deploy.mount_planning import max_rooms
 from gary.core.commands.deploy.tie_check import tied_services
 from gary.core.commands.networks import network_json
@@ -42,6 +43,10 @@ def plan_change(
     ``generation`` is 1, and ``durable_on`` is empty. Raises ``CommandError`` if the change endangers data.
     """
     old = None if state is None else state.spec
+    # A restore, and a restart with --recreate, are asked to replace containers.
+    is_edit = command.operation in (ops.DEPLOY, ops.ROLLBACK, ops.SCALE) and not command.has_flag("new_data")
+    if is_edit and state is not None and not state.drill:
+        check_databases_stay(state, spec, here.cluster.display_name)
     mounts_before = {service.name: service.mounts for service in old.services} if old else {}
     unreachable = _notes_on_unreachable_data(here, id) if old is None else ()
     planned: DeployReply = {

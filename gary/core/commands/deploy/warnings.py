@@ -7,7 +7,7 @@ from dataclasses import replace
 from itertools import islice
 
 from gary import spec as specs
-from gary.core.client.image_volumes import anonymous_data_warning
+from gary.core.client.image_volumes import anonymous_data_warning, database_warning
 from gary.core.commands.node_names import listed
 from gary.core.commands.replies.address_json import could_use_address
 from gary.core.deployments.documents.state import State
@@ -22,7 +22,7 @@ from gary.core.deployments.scheduling.placement import (
     unmet_constraint,
 )
 from gary.core.deployments.updates.choose_settings import is_job
-from gary.core.deployments.volumes.data_places import services_with_anonymous_data
+from gary.core.deployments.volumes.data_places import services_with_anonymous_data, services_with_databases
 from gary.core.host.resources import AvailableResources
 from gary.core.nodes.node_profile import MEMORY_STEP_BYTES, Profile
 from gary.model.identity import Slot, service_of
@@ -114,7 +114,7 @@ def failover_warnings(spec: Spec, rooms: Sequence[AvailableResources], explained
 
 
 def anonymous_volume_warnings(state: State, spec: Spec, adopted: Iterable[Slot]) -> dict[str, str]:
-    """Return a warning for each service of ``spec`` that only anonymous volumes keep on its host, as far as is known.
+    """Return a warning for each service of ``spec`` that only unnamed data keeps on its host, as far as is known.
 
     ``adopted``: the slots that get such volumes from Docker Compose.
     """
@@ -125,10 +125,12 @@ def anonymous_volume_warnings(state: State, spec: Spec, adopted: Iterable[Slot])
         for service in spec.services
         if any(map(is_anonymous, service.mounts)) and service.name not in unwritten and not is_job(spec, service)
     )
+    warnings = {name: database_warning(name) for name in services_with_databases(state)}
+    warnings = {name: anonymous_data_warning(name) for name in names} | warnings
     return {
-        service.name: anonymous_data_warning(service.name)
+        service.name: warnings[service.name]
         for service in _replicated(spec)
-        if service.name in names and has_only_anonymous_data(service)
+        if service.name in warnings and has_only_anonymous_data(service)
         if not any(each.replicate and each.name in ties.sharing(spec).get(service.name, ()) for each in spec.services)
     }
 

@@ -28,7 +28,12 @@ from gary.core.deployments.scheduling.assignment import (
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.status.current_problems import with_last_known_names
 from gary.core.deployments.status.problems import Naming, is_completed_and_unassigned
-from gary.core.deployments.volumes.data_places import data_names, services_with_anonymous_data, stored_data
+from gary.core.deployments.volumes.data_places import (
+    data_names,
+    services_with_anonymous_data,
+    services_with_databases,
+    stored_data,
+)
 from gary.core.deployments.volumes.home_nodes import home_of
 from gary.model.identity import Generation, NodeId, service_of
 from gary.spec import Pin
@@ -82,6 +87,8 @@ def status(
     ]
     bound = services_with_anonymous_data(state)
     optional: VersionedFields = {"bound_by_anonymous_volumes": bound} if bound else {}
+    if with_databases := services_with_databases(state):
+        optional["bound_by_databases"] = with_databases
     if mixed := mixed_versions(state):
         optional["mixed_versions"] = [{"service": name, "generation": state.number(at)} for name, at in mixed.items()]
     return {

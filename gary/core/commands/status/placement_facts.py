@@ -147,7 +147,7 @@ def _slots(state: State, view: ClusterView) -> Iterator[SlotFacts]:
         if holder.node not in without:
             alive = {node: view.alive[node] for node in view.alive if node != holder.node}
             without[holder.node] = replace(view, alive=alive)
-        is_written = holder.has_anonymous_data and not holder.is_unwritten
+        is_written = bool(holder.databases) or (holder.has_anonymous_data and not holder.is_unwritten)
         has_sources = bool(sources(service)) and not holder.has_failed_to_start
         yield {
             "slot": slot,

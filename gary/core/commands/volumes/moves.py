@@ -26,7 +26,8 @@ from gary.core.deployments.scheduling.assignment import assignment_of
 from gary.core.deployments.scheduling.handover import recorded_anonymous
 from gary.core.deployments.scheduling.loopback_hosts import loopback_slots
 from gary.core.deployments.scheduling.slot_needs import backup_needs, needs_of
-from gary.core.deployments.volumes.home_nodes import home_of, is_stateful
+from gary.core.deployments.volumes.home_nodes import home_of, is_stateful, slots_on_same_host
+from gary.core.deployments.volumes.layer_data import reason_not_to_move
 from gary.core.deployments.volumes.move_records import DataMove
 from gary.core.images.tickets import TicketOwner
 from gary.core.io.data_requests import CheckDataHost, CountCopied
@@ -80,6 +81,8 @@ async def move(here: CommandedNode, command: Command, deployment: Deployment) ->
         return {"step": "unchanged", "slots": [slot], "from": names(to), "to": names(to)}
     if to and to not in here.cluster.alive:
         raise CommandError(ErrorCode.CONFLICT, f"cannot move {slot}: {names(to)} is down", "choose another node")
+    if reason := reason_not_to_move(state, (slot, *slots_on_same_host(state, slot))):
+        raise CommandError(ErrorCode.REFUSED, f"cannot move {slot}: {reason}", "nothing was moved")
     await check_others_follow(here, deployment, slot, source, to)
     arguments = {"slot": slot, "to": to, "dry_run": command.has_flag("dry_run")}
     return await _forward(here, deployment, source, ops.BEGIN_MOVE, arguments)

@@ -25,6 +25,7 @@ from gary.core.deployments.volumes.data_mounts import data_without_writer
 from gary.core.deployments.volumes.data_places import data_names, data_nodes, stopped_slots, stored_data, volume_nodes
 from gary.core.deployments.volumes.home_nodes import home_of, slots_on_same_host
 from gary.core.deployments.volumes.home_records import release, released_with
+from gary.core.deployments.volumes.layer_data import describe, kept_databases
 from gary.core.deployments.volumes.run_volumes import run_data_on
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId, Slot
@@ -85,6 +86,8 @@ async def _release(here: CommandedNode, command: Command, deployment: Deployment
     tied = data_nodes(state, (other for other in slots_on_same_host(state, slot) if other not in sharing))
     if waiting := [other for other, node in tied.items() if node != to and state.data.has_data(other)]:
         notes.append(f"{slot} must run with {listed(waiting)}, whose data is not released; release that too")
+    lost = (describe(slot, database) for promise, database in kept_databases(state) if promise.slot == slot)
+    notes += (f"{cause}; its host deletes that with the container once {slot} runs elsewhere" for cause in lost)
     if slot in replicated_slots(state):
         notes.append(f"if a host with a copy returns and gets {slot}, it continues from that copy")
     if notes := notes + _initial_contents_notes(state, slot):

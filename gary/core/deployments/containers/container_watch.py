@@ -101,6 +101,7 @@ class ContainerWatch:
                 timer.by(seen.retry_at_s)
         for slot in [slot for slot in self._restart_states if slot not in own_slots]:
             del self._restart_states[slot]
+        self._slots.databases.advance(state, now)
         self._handover.observe(state, containers, self._slots.uncopied, now, wake_up)
         self._operations.retain(own_slots)
         self._manual_stops.retain(own_slots - paused.keys())

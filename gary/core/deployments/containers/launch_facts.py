@@ -22,11 +22,12 @@ from gary.core.deployments.networks.renumbering import Renumbering
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode, MissingContent
 from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.deployments.scheduling.slot_needs import files_of
 from gary.core.deployments.volumes.data_check import missing_data
 from gary.model.identity import DeploymentId, Slot
 from gary.runtime.base import ContainerState
 from gary.spec import Service
-from gary.spec.host_needs import address_needs
+from gary.spec.host_needs import Need, address_needs, host_needs
 
 
 class SlotQueries(Protocol):
@@ -155,6 +156,24 @@ class LaunchFacts:
     @cached_property
     def has_unchecked_address(self) -> bool:
         return self.here.inventory.is_unasked(self.here.node, address_needs(self.service))
+
+    @cached_property
+    def added_files(self) -> list[Need]:
+        """The files that this version needs, and the promised one does not."""
+        promised = self.state.versions.promised(self.own)
+        return [need for need in files_of(self.state, self.slot) if promised and need not in host_needs(promised)]
+
+    @cached_property
+    def missing_files(self) -> str:
+        lack = self.here.inventory.lack(self.here.node, self.added_files)
+        return lack.refusal if lack else ""
+
+    @cached_property
+    def has_unchecked_files(self) -> bool:
+        inventory = self.here.inventory
+        empty = [need for need in self.added_files if inventory.answer(self.here.node, need) is False]
+        is_unasked = inventory.is_unasked(self.here.node, self.added_files)
+        return is_unasked or (bool(empty) and any(inventory.is_unasked(node, empty) for node in self.view.alive))
 
     @cached_property
     def range_conflict(self) -> str:

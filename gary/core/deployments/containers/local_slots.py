@@ -13,6 +13,7 @@ from gary.core.deployments.backups.restores import RESTORING, waiting_slots
 from gary.core.deployments.containers.admission import SlotAdmission
 from gary.core.deployments.containers.container_operations import ContainerOperations
 from gary.core.deployments.containers.crash_counter import CrashCounter
+from gary.core.deployments.containers.database_watch import DatabaseWatch
 from gary.core.deployments.containers.dependency_outages import DependencyOutages
 from gary.core.deployments.containers.freezing import Freezer
 from gary.core.deployments.containers.kept_containers import STOPPED_FOR_BACKUP, KeptContainers
@@ -78,6 +79,7 @@ class LocalSlots:
         self.admission = SlotAdmission(id, here, renumbering, self.operations, self.containers, self.restart_states)
         self.freezer = Freezer(id, here)
         self.kept = KeptContainers(id, here)
+        self.databases = DatabaseWatch(id, here, sync)
         self.handover = SlotHandovers(here)
         self.one_offs = OneOffs(id, here, self.facts)
 

@@ -130,7 +130,9 @@ def _take_over(facts: LaunchFacts) -> str:
     return waiting_for("the take-over from Docker Compose" + (error and f": {error}"))
 
 
-def _unchecked_addresses(facts: LaunchFacts) -> str:
+def _unchecked_needs(facts: LaunchFacts) -> str:
+    if facts.has_unchecked_files:
+        return waiting_for("a check of the hosts' files")
     return waiting_for("a check of the host's addresses") if facts.has_unchecked_address else ""
 
 
@@ -167,7 +169,7 @@ RULES = (
     Rule(ObstacleCode.NOT_ISOLATED, Purpose.LAUNCH, _not_isolated, is_failing=True),
     # Another node may do better, so these come before every wait.
     Rule(ObstacleCode.DECLINED, Purpose.LAUNCH | Purpose.UPDATE | Purpose.KEEP, lambda f: f.objection, may_move=True),
-    Rule(ObstacleCode.DECLINED, Purpose.UPDATE, lambda f: f.missing_address, may_move=True),
+    Rule(ObstacleCode.DECLINED, Purpose.UPDATE, lambda f: f.missing_address or f.missing_files, may_move=True),
     Rule(ObstacleCode.NO_RANGE, Purpose.SLOT, lambda f: f.range_conflict, may_move=True),
     Rule(ObstacleCode.CONTENT, Purpose.SLOT, _failing_content, may_move=True),
     Rule(ObstacleCode.DATA, Purpose.SLOT, _failing_data, may_move=True),
@@ -179,7 +181,7 @@ RULES = (
     Rule(ObstacleCode.DEPENDENCY, Purpose.SLOT, _awaited_here),
     Rule(ObstacleCode.DEPENDENCY, Purpose.SLOT, lambda f: f.returning_dependency),
     Rule(ObstacleCode.NETWORK, Purpose.UPDATE, lambda f: f.lack_of_address),
-    Rule(ObstacleCode.CONTENT, Purpose.UPDATE, _unchecked_addresses),
+    Rule(ObstacleCode.CONTENT, Purpose.UPDATE, _unchecked_needs),
     Rule(ObstacleCode.NETWORK, Purpose.LAUNCH, lambda f: f.attached.missing),
     Rule(ObstacleCode.CONTENT, Purpose.LAUNCH | Purpose.UPDATE, lambda f: f.missing_content),
     Rule(ObstacleCode.DATA, Purpose.START, lambda f: f.missing_data),

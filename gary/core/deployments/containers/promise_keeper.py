@@ -118,6 +118,7 @@ class PromiseKeeper:
                     is_synced_with_all=self._sync.is_synced_with_all,
                 )
             container = promised_container(state, containers, promise)
+            stated = self._slots.databases.marked(state, stated, container)
             if stated.state is PromiseState.WITHDRAWN:
                 stated = self._slots.kept.withdrawal(state, stated, container)
             elif container is not None and paused.get(promise.slot) == STOPPED_FOR_BACKUP:

@@ -46,7 +46,17 @@ NOBODY = "-"
 REASON_LENGTH_MAX = 300
 DELETED_ENDPOINT = b""
 """The value that marks a container's entry in a shared network as deleted."""
-_PROMISE_DETAILS = ("has_anonymous_data", "is_reserved", "is_stopped", "is_unwritten", "exposed", "old_run", "wiring")
+_PROMISE_DETAILS = (
+    "has_anonymous_data",
+    "is_reserved",
+    "is_stopped",
+    "is_unwritten",
+    "exposed",
+    "old_run",
+    "wiring",
+    "databases",
+    "filled_paths",
+)
 """The fields of a promise that are stored by name, and only if they are set."""
 _DEPTH_MAX = 256
 """The nesting limit of a value. All members must reject the same values, and Python's recursion limit varies."""
@@ -203,6 +213,8 @@ def read_promise(key: str, raw: bytes) -> Promise:
         old_run=str(details.get("old_run", "")),
         wiring=str(details.get("wiring", "")),
         exposed=valid_ports(details.get("exposed", ())),
+        databases=tuple((str(program), str(directory)) for program, directory in details.get("databases", ())),
+        filled_paths=tuple(map(str, details.get("filled_paths", ()))),
     )
 
 

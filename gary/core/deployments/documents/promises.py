@@ -32,6 +32,8 @@ class Promise:
     ``is_unwritten``: the node has seen that the service writes no files to them (see ``anonymous_volumes``).
     ``old_run``: the run of the container that a restart or a stop ends (see ``kept_containers``).
     ``wiring``: takes the place of that label of a sidecar which was restarted with its owner.
+    ``databases``: the program and directory of each one that the container has outside its mounts (see ``layer_data``).
+    ``filled_paths``: the host paths that the slot needs, and in which this node has seen files (see ``inventory``).
     """
 
     node: NodeId
@@ -52,10 +54,17 @@ class Promise:
     is_unwritten: bool = False
     old_run: str = ""
     wiring: str = ""
+    databases: tuple[tuple[str, str], ...] = ()
+    filled_paths: tuple[str, ...] = ()
 
     @property
     def reason_code(self) -> ReasonCode:
         return code_of(self.reason)
+
+    @property
+    def has_unnamed_data(self) -> bool:
+        """Whether the slot may have data here that the spec does not show: in anonymous volumes or in its container."""
+        return self.has_anonymous_data or bool(self.databases)
 
     @property
     def is_slow_to_start(self) -> bool:

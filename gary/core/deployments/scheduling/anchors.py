@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from typing import Final
 
 from gary.core.deployments.backups.backup_history import backup_writer
 from gary.core.deployments.containers.reconciler import Containers
 from gary.core.deployments.documents.draft import Draft
+from gary.core.deployments.documents.promises import Promise
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
@@ -20,7 +22,7 @@ from gary.core.deployments.scheduling.loopback_hosts import (
     set_loopback_host,
     why_it_stays,
 )
-from gary.core.deployments.scheduling.slot_needs import addresses_of, backup_needs, needs_of
+from gary.core.deployments.scheduling.slot_needs import WITHOUT_FILES, addresses_of, backup_needs, files_of, needs_of
 from gary.core.deployments.scheduling.suitability import fault_fitness
 from gary.core.deployments.volumes.data_findings import DataFinding
 from gary.core.deployments.volumes.data_places import data_on
@@ -35,6 +37,8 @@ from gary.text.shell_commands import shell_command
 
 WATCH_S: Final = 10.0
 """The interval in which a node looks whether its host still has the addresses of its slots."""
+SEARCH_S: Final = 300.0
+"""The interval in which a node whose slot reads an empty directory asks the other hosts whether they have files."""
 
 
 class Anchors:
@@ -51,6 +55,8 @@ class Anchors:
         """Look at this host when that is due, and yield what it lacks for its slots."""
         if state.has_host_addresses:
             yield from self._missing_addresses(state, wake_up)
+        if state.has_host_needs:
+            yield from self._empty_paths(state, wake_up)
         if state.backups and (needs := backup_needs(state)):
             yield from self._missing_backups(state, needs, wake_up)
 
@@ -70,6 +76,27 @@ class Anchors:
                 cause = f"{service_of(slot)} publishes a port on {lack.name}, and the host does not have that address"
                 fix = "add the address again, or change it in the Compose file"
                 yield DataFinding(here.node, slot, ProblemCode.ADDRESS_MISSING, lack.name, cause, fix)
+
+    def _empty_paths(self, state: State, wake_up: WakeUp) -> Iterator[DataFinding]:
+        here, inventory = self._node, self._node.inventory
+        for slot, needs in ((own.slot, files_of(state, own.slot)) for own in state.promises_of(here.node)):
+            lack = inventory.lack(here.node, needs)
+            self._renew(state, here.node, needs, WATCH_S if lack else STALE_S / 2)
+            if empty := [need for need in needs if inventory.answer(here.node, need) is False]:
+                for node in sorted(here.cluster.alive):
+                    self._renew(state, node, empty, WATCH_S if lack and inventory.answer(node, lack) else SEARCH_S)
+            if lack:
+                wake_up.by(here.clock.now + WATCH_S)
+                hosts = ", ".join(sorted(map(here.cluster.display_name, inventory.hosts_with(lack)))[:3])
+                cause = f"{lack.name} is empty on {here.settings.name}, but has files on {hosts}"
+                fix = f"mount or copy the files there; if {service_of(slot)} can do without them, {WITHOUT_FILES}"
+                yield DataFinding(here.node, slot, ProblemCode.PATH_EMPTY, lack.name, cause, fix)
+
+    def with_filled_paths(self, state: State, stated: Promise) -> Promise:
+        """Return ``stated`` with the needed paths that have files here. Until that is known, it keeps its own."""
+        answers = ((need.name, self._node.inventory.answer(stated.node, need)) for need in files_of(state, stated.slot))
+        paths = tuple(path for path, has in answers if has or (has is None and path in stated.filled_paths))
+        return stated if paths == stated.filled_paths else replace(stated, filled_paths=paths)
 
     def _missing_backups(self, state: State, needs: Sequence[Need], wake_up: WakeUp) -> Iterator[DataFinding]:
         """A failover takes the data to a host that may not have the directory."""
@@ -106,9 +133,11 @@ class Anchors:
     # Other hosts
 
     def must_leave(self, state: State, slot: Slot) -> bool:
-        """Whether ``slot`` belongs elsewhere, because this host has lost its address or its loopback host is back."""
+        """Whether ``slot`` belongs elsewhere, because this host lacks its address or files, or its host is back."""
         here = self._node
         if state.has_host_addresses and here.inventory.lack(here.node, addresses_of(state, slot)):
+            return True
+        if state.has_host_needs and here.inventory.lack(here.node, files_of(state, slot)):
             return True
         record = loopback_host(state, slot)
         if record is None or record.node == here.node or record.node not in here.cluster.alive:

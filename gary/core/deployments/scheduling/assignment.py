@@ -348,7 +348,7 @@ def is_apart(state: State, view: ClusterView, own: Promise) -> bool:
     """
     if _is_separated_from_its_data(state, view, own):
         return True
-    if service_of(own.slot) not in state.data.sharing or own.has_anonymous_data or follows_owner(state, own.slot):
+    if service_of(own.slot) not in state.data.sharing or own.has_unnamed_data or follows_owner(state, own.slot):
         return False
     if home_of(state, own.slot) or recorded_home_nodes(state, own.slot):
         return False

@@ -42,7 +42,7 @@ def is_movable(state: State, promise: Promise) -> bool:
 
 def writes_data(state: State, promise: Promise) -> bool:
     service = state.versions.promised(promise)
-    return promise.has_anonymous_data or (service is not None and bool(sources(service)))
+    return promise.has_unnamed_data or (service is not None and bool(sources(service)))
 
 
 def has_better_node(view: ClusterView, node: NodeId, service: Service | None) -> bool:

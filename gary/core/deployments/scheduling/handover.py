@@ -7,7 +7,8 @@ A node hands over its stateless slots while it is draining or its host has a fau
 slots when ``gary rebalance`` asks it to. Some need this host all the same (see ``anchors``).
 
 A slot is *stateful* if it, or a slot that must run beside it, writes to a volume or a directory. That includes
-anonymous volumes, which only the engine knows. The node records them in its promise, so that this survives a restart.
+anonymous volumes and ``layer_data``, which only the engine knows.
+The node records them in its promise, so that this survives a restart.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ from gary.core.deployments.scheduling.loopback_hosts import stays_on
 from gary.core.deployments.scheduling.placement import ignores_drain
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.core.deployments.volumes.data_places import is_abandoned, stored_data
-from gary.core.deployments.volumes.home_nodes import group_of, home_of, is_stateful, may_adopt, places
+from gary.core.deployments.volumes.home_nodes import group_of, home_of, is_stateful, may_adopt, may_have_written, places
 from gary.model.identity import Slot, service_of, slot_order
 from gary.model.reasons import RESTARTING
 from gary.runtime.base import Container, ContainerState
@@ -43,8 +44,8 @@ RECONNECTING = "restarting, because the container whose network it uses has rest
 
 
 def recorded_anonymous(state: State) -> set[Slot]:
-    """Return the slots whose nodes have recorded that they have data in anonymous volumes."""
-    return {slot for slot, promises in state.active_promises.items() if any(p.has_anonymous_data for p in promises)}
+    """Return the slots whose nodes have recorded that they have data in anonymous volumes or their containers."""
+    return {slot for slot, promises in state.active_promises.items() if any(p.has_unnamed_data for p in promises)}
 
 
 def has_replacement(state: State, view: ClusterView, slot: Slot) -> bool:
@@ -58,9 +59,10 @@ def has_replacement(state: State, view: ClusterView, slot: Slot) -> bool:
 class SlotHandovers:
     """The handovers of one deployment's slots from this node.
 
-    ``anonymous``: the slots whose anonymous volumes on this host may hold data. ``is_rebalancing``: this node runs
-    ``gary rebalance`` for the deployment, and must stay a member until that ends. ``evacuated``: the slots that are
-    offered because of a fault. ``reconnecting``: those whose containers are about to be replaced for a new network.
+    ``anonymous``: the slots whose anonymous volumes or containers on this host may hold data.
+    ``is_rebalancing``: this node runs ``gary rebalance`` for the deployment, and must stay a member until that ends.
+    ``evacuated``: the slots that are offered because of a fault.
+    ``reconnecting``: those whose containers are about to be replaced for a new network.
     """
 
     def __init__(self, here: MemberNode) -> None:
@@ -75,6 +77,8 @@ class SlotHandovers:
         """Slots that have been healthy on this node with anonymous volumes. It is kept while the engine is down."""
         self._caches: set[Slot] = set()
         """The slots that are not in ``anonymous`` only because the file marks their volumes as a cache."""
+        self._with_volumes: set[Slot] = set()
+        """The slots that are in ``anonymous`` because of their volumes."""
         self._running_jobs: set[Slot] = set()
         self._requested_until: dict[Slot, float] = {}
         self._out_of_service: set[Slot] = set()
@@ -103,7 +107,12 @@ class SlotHandovers:
                 self._running_jobs.add(slot)
         self._written = written
         self._caches = {slot for slot in self.anonymous if (own := state.service(slot)) and is_cache(own)}
-        self.anonymous -= self._caches
+        self._with_volumes = self.anonymous - self._caches
+        with_databases = (
+            own.slot for own in state.promises_of(self._node.node) if own.databases and may_have_written(state, own)
+        )
+        kept = (slot for slot in with_databases if state.wants(slot) or service_of(slot) in state.stopped_services)
+        self.anonymous = self._with_volumes.union(kept)
         self._requested_until = {slot: until for slot, until in self._requested_until.items() if until > now}
         for until in self._requested_until.values():
             wake_up.by(until)
@@ -183,7 +192,7 @@ class SlotHandovers:
             return slot not in self.anonymous or is_abandoned(state, self._node.node, slot)
         if slot in self._running_jobs:
             return False
-        if (state.loopback_records or state.has_host_addresses) and self.anchors.must_leave(state, slot):
+        if (state.loopback_records or state.has_host_needs) and self.anchors.must_leave(state, slot):
             return not self.is_stateful(state, slot)
         if not advertising.is_draining and slot not in self._requested_until:
             return False
@@ -213,7 +222,12 @@ class SlotHandovers:
             stated = replace(stated, state=PromiseState.STARTING, once_healthy=was_healthy, reason=RESTARTING)
         elif slot in self.reconnecting and stated.state is PromiseState.HEALTHY:
             stated = replace(stated, state=PromiseState.STARTING, reason=RECONNECTING)
-        has_data = (slot in self.anonymous or slot in self._caches) and (slot in self._written or stated.once_healthy)
+        has_data = (slot in self._with_volumes or slot in self._caches) and (
+            slot in self._written or stated.once_healthy
+        )
+        stated = (
+            self.anchors.with_filled_paths(state, stated) if state.has_host_needs or stated.filled_paths else stated
+        )
         marks = has_data, self.must_reserve(state, slot)
         if marks == (stated.has_anonymous_data, stated.is_reserved):
             return stated
@@ -227,7 +241,7 @@ class SlotHandovers:
         """
         if slot in state.data.bound_by_adoption:
             return True
-        if slot in self.anonymous and not state.data.has_data(slot) and may_adopt(state, slot):
+        if slot in self._with_volumes and not state.data.has_data(slot) and may_adopt(state, slot):
             own = state.promise(self._node.node, slot)
             if not (own and own.is_unwritten):
                 return True
@@ -243,4 +257,5 @@ class SlotHandovers:
             return True
         if (allowed := places(state, view, slot)) and node not in allowed and slot not in self.anonymous:
             return False  # It follows the slots that it is tied to, and its volumes are disposable.
-        return allowed == {node} or (slot in self._written and not is_abandoned(state, node, slot))
+        has_data = slot in self._written or slot in self.anonymous - self._with_volumes
+        return allowed == {node} or (has_data and not is_abandoned(state, node, slot))

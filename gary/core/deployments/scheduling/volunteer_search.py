@@ -261,8 +261,14 @@ class Recruitment:
         return Placement(), self._call_until
 
     def _awaits_needs(self, call: Call) -> bool:
-        nodes = (self._node.node, *call.offers) if self._needs else ()
+        nodes = self._asked_about_needs(call.offers)
         return any(self._node.inventory.is_asking(node, self._needs) for node in nodes)
+
+    def _asked_about_needs(self, candidates: Iterable[NodeId]) -> Iterable[NodeId]:
+        """Whether an empty directory will do depends on all hosts, and not only on the candidates."""
+        if any(need.kind is NeedKind.PATH_FILES for need in self._needs):
+            return sorted(self._node.cluster.alive)
+        return (self._node.node, *candidates) if self._needs else ()
 
     def _invite_owners(
         self, state: State, view: ClusterView, draft: Draft, now: float
@@ -495,7 +501,8 @@ class Recruitment:
         """
         inventory, needs = self._node.inventory, () if vacancy.places else needs_of(state, [vacancy.slot])
         if vacancy.slot in self._last_resort and assignment.holder is None and not assignment.lost:
-            needs = [n for n in needs if n.kind is NeedKind.ADDRESS or any(inventory.has(h, n) for h in view.alive)]
+            strict = NeedKind.ADDRESS, NeedKind.PATH_FILES
+            needs = [n for n in needs if n.kind in strict or any(inventory.has(h, n) for h in view.alive)]
         lacks = {node: lack.refusal for node in view.alive if (lack := inventory.lack(node, needs))} if needs else {}
         return replace(vacancy, unconnected={**vacancy.unconnected, **lacks}) if lacks else vacancy
 
@@ -519,7 +526,7 @@ class Recruitment:
         for node in asked:
             self._node.outbox.send(node, CallForVolunteers(call.id, self._deployment, requirements))
         self._needs = sorted({need for each in vacancies if not each.places for need in needs_of(state, [each.slot])})
-        for node in (view.node, *asked) if self._needs else ():
+        for node in self._asked_about_needs(asked):
             self._node.inventory.renew(node, self._needs, FRESH_S, partial(self._node.evaluate, self._deployment))
         return call
 

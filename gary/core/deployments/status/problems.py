@@ -339,6 +339,8 @@ def _of_findings(state: State, view: ClusterView, names: Naming) -> Iterator[Pro
                 title, fix = f"{name} writes files that a failover would lose", each.fix
             case ProblemCode.ADDRESS_MISSING:
                 title, fix = f"{name} cannot be reached at {each.name}", each.fix
+            case ProblemCode.PATH_EMPTY:
+                title, fix = f"{name} sees no files in {each.name}", each.fix
             case ProblemCode.BACKUPS_ELSEWHERE:
                 title, fix = f"{state.name} cannot be backed up or restored", each.fix
             case ProblemCode.NO_NETWORK:

@@ -42,6 +42,7 @@ class DataFinding:
         return self.is_about_instance or self.code in (
             ProblemCode.WRITES_OUTSIDE_MOUNTS,
             ProblemCode.DATA_OUTDATED,
+            ProblemCode.PATH_EMPTY,
             *of_host,
         )
 

@@ -13,6 +13,7 @@ from typing import Protocol
 
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.volumes.home_nodes import home_of, may_have_written, slots_on_same_host
+from gary.core.deployments.volumes.layer_data import kept_databases
 from gary.core.deployments.volumes.volume_locations import HomeRecord
 from gary.model.identity import NodeId, Slot, service_of
 from gary.spec.caches import has_only_anonymous_data
@@ -34,9 +35,9 @@ class StoredData(Protocol):
 def where(state: State, slot: Slot) -> tuple[NodeId, ...]:
     """Return the nodes that have any kind of data of ``slot``, the one that the slot follows first.
 
-    That is its home node, then the nodes with volumes that it mounts, and then the node with its anonymous volumes.
+    That is its home node, then the nodes with volumes that it mounts, and then the node with its unnamed data.
     """
-    running = (promise.node for promise in state.active_promises.get(slot, ()) if promise.has_anonymous_data)
+    running = (promise.node for promise in state.active_promises.get(slot, ()) if promise.has_unnamed_data)
     nodes = (home_of(state, slot), *sorted(volume_nodes(state, slot)), state.stopped_on.get(slot, ""), *running)
     return tuple(dict.fromkeys(filter(None, nodes)))
 
@@ -82,7 +83,13 @@ def newest_data(state: State) -> dict[NodeId, list[str]]:
     """Return the volumes and paths whose newest data each node has, as users see them."""
     running = ((p.slot, p.node) for own in state.active_promises.values() for p in own if p.has_anonymous_data)
     places = {(claim.node, claim.name) for claim in state.data.locations.newest() if claim.node}
-    places |= {(node, f"the anonymous volumes of {slot}") for slot, node in (*running, *state.stopped_on.items())}
+    stopped = (
+        each
+        for each in state.stopped_on.items()
+        if (own := state.promise(each[1], each[0])) and (own.has_anonymous_data or not own.databases)
+    )
+    places |= {(node, f"the anonymous volumes of {slot}") for slot, node in (*running, *stopped)}
+    places |= {(own.node, f"{each.directory} in the container of {own.slot}") for own, each in kept_databases(state)}
     found: dict[NodeId, list[str]] = {}
     for node, name in sorted(places):
         found.setdefault(node, []).append(name)
@@ -101,8 +108,15 @@ def stopped_slots(state: State) -> Mapping[Slot, NodeId]:
 
 def services_with_anonymous_data(state: State) -> list[str]:
     """Return the services that only anonymous volumes keep on their hosts: written ones, or ones not known yet."""
-    unknown = (each.slot for own in state.active_promises.values() for each in own if may_have_written(state, each))
+    promises = (each for own in state.active_promises.values() for each in own if each.has_anonymous_data)
+    unknown = (each.slot for each in promises if not each.is_unwritten and may_have_written(state, each))
     names = {service_of(slot) for slot in (*state.data.bound_by_adoption, *unknown)}
+    return sorted(name for name in names if has_only_anonymous_data(state.services[name]))
+
+
+def services_with_databases(state: State) -> list[str]:
+    """Return the services that only a database outside their mounts keeps on their hosts."""
+    names = {service_of(promise.slot) for promise, _ in kept_databases(state)}
     return sorted(name for name in names if has_only_anonymous_data(state.services[name]))
 
 

@@ -93,8 +93,9 @@ def may_adopt(state: State, slot: Slot) -> bool:
 
 
 def may_have_written(state: State, promise: Promise) -> bool:
-    """Whether the promise's node has anonymous volumes that are data, or that it has not seen unwritten."""
-    return promise.has_anonymous_data and not promise.is_unwritten and may_adopt(state, promise.slot)
+    """Whether the promise's node has ``layer_data``, or anonymous volumes that it has not seen unwritten."""
+    has_data = promise.databases or (promise.has_anonymous_data and not promise.is_unwritten)
+    return bool(has_data) and may_adopt(state, promise.slot)
 
 
 def reserved_for(state: State, view: ClusterView, slot: Slot) -> frozenset[NodeId]:

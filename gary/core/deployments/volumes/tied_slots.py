@@ -64,7 +64,7 @@ def _rank(state: State, view: ClusterView, promise: Promise) -> tuple[tuple[int,
 def _is_bound(state: State, promise: Promise) -> bool:
     """Whether the node would not give up the slot, because of its anonymous volumes or its loopback ports."""
     record = state.loopback_hosts.get(promise.slot)
-    return promise.has_anonymous_data or (record is not None and record.node == promise.node)
+    return promise.has_unnamed_data or (record is not None and record.node == promise.node)
 
 
 def _would_lead(state: State, slot: Slot, other: Promise) -> bool:

@@ -10,6 +10,7 @@ from gary.core.deployments.replication.replicated_groups import group_with, repl
 from gary.core.deployments.scheduling.suitability import assess
 from gary.core.deployments.volumes.data_mounts import data_group, data_mounts, data_without_writer, omitted_mounts
 from gary.core.deployments.volumes.data_moves import digest_of, obstacle
+from gary.core.deployments.volumes.layer_data import reason_not_to_move
 from gary.core.deployments.volumes.move_records import DataMove
 from gary.core.io.data_requests import FindData
 from gary.core.tasks import Future, TaskFailed, TimedOut
@@ -132,7 +133,11 @@ def reason_not_to_begin(deployment: Deployment, move: DataMove) -> str:
             state.versions.is_current(promise) and state.versions.is_understood(promise.slot)
         ):
             return f"{promise.slot} is not up to date; wait until the update has finished, or deploy again"
-    return data_without_writer(state, move.slots) or obstacle(state, deployment.view(), move)
+    return (
+        reason_not_to_move(state, move.slots)
+        or data_without_writer(state, move.slots)
+        or obstacle(state, deployment.view(), move)
+    )
 
 
 def _refused(move: DataMove, reason: str) -> CommandError:

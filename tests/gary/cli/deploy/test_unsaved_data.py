@@ -35,7 +35,7 @@ def warnings(service: str, directory: Path = Path("/shop"), top: str = "") -> st
         (f"{REDIS}, command: [sh, -c, 'exec redis-server --requirepass \"$$WORD\"']", "to its command"),
         (f"{REDIS}, environment: {{REDIS_ARGS: --appendonly yes}}", "set 'command"),
         ("image: redis, command: --dir /db, volumes: ['./db:/db']", "to its command"),
-        ("image: redis, x-gary: {replicate: true}", "yes', and add '/data' to its volumes"),
+        ("image: redis, x-gary: {replicate: true}", "set 'command: --appendonly yes'"),
         (REDIS.replace("redis:7", "valkey/valkey"), "to the variable VALKEY_EXTRA_FLAGS"),
         (REDIS.replace("redis:7", "redis/redis-stack"), "to the variable REDIS_ARGS"),
     ],

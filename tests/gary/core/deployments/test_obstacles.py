@@ -108,6 +108,14 @@ CONDITIONS = {
         given(missing_address="gone"),
         {Purpose.UPDATE: Obstacle(Code.DECLINED, "gone", may_move=True)},
     ),
+    "the host lacks files": (
+        given(missing_files="empty"),
+        {Purpose.UPDATE: Obstacle(Code.DECLINED, "empty", may_move=True)},
+    ),
+    "the hosts' files are not checked yet": (
+        given(has_unchecked_files=True),
+        {Purpose.UPDATE: Obstacle(Code.CONTENT, waiting_for("a check of the hosts' files"))},
+    ),
     "its addresses are not checked yet": (
         given(has_unchecked_address=True),
         {Purpose.UPDATE: Obstacle(Code.CONTENT, waiting_for("a check of the host's addresses"))},
