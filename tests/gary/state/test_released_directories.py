@@ -17,6 +17,8 @@ from tests.gary.state.asking import answers
 from tests.gary.state.recorded import FOLDERS, HERE, UNRELEASED, recorded_answers
 
 PACKED = sorted(path.with_suffix(".tar.xz") for path in HERE.glob("*/*.json"))
+RESTATED = ("/monitor_s was 0.001 and is 0.0",)
+"""The same meaning in format 9."""
 CORRECTED = {
     # No engine answers the agent, so its replicated data is not served.
     HERE / "0.14.0" / "diary.tar.xz": ["/ps/deployments/0/state was 'converging' and is 'degraded'"],
@@ -69,7 +71,8 @@ def test_a_recorded_state_directory_loads_completely(tmp_path: Path, packed: Pat
     recorded["needed"] = formats.READS
     for document in recorded["documents"].values():
         document.update(format=formats.READS, epoch=document["epoch"] + 1)
-    assert list(differences(recorded, load(packed, tmp_path))) == CORRECTED.get(packed, [])
+    found = [line for line in differences(recorded, load(packed, tmp_path)) if not line.endswith(RESTATED)]
+    assert found == CORRECTED.get(packed, [])
 
 
 def test_every_release_has_directories() -> None:

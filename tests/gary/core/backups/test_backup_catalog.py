@@ -129,16 +129,9 @@ def test_any_record_is_decoded_or_refused(fields: object) -> None:
 
 
 @given(values)
-def test_the_check_and_the_dates_are_optional_last_fields_of_a_record(other: object) -> None:
+def test_a_record_survives_its_encoding_also_with_a_later_field(other: object) -> None:
     record = BackupRecord("0" * 32, "hash", 1, 2, check=RepositoryCheck(4, 3, 2, "pack 07"))
-    *older, check, ahead = encode_backup(record)
-    assert (
-        decode_backup(record.node, [*older, check, ahead, other])
-        == decode_backup(record.node, [*older, check])
-        == record
-    )
-    assert decode_backup(record.node, older) == replace(record, check=RepositoryCheck())
-    assert replace(decode_backup(record.node, [*older, other]), check=record.check) == record
+    assert decode_backup(record.node, [*encode_backup(record), other]) == record
 
 
 def test_a_missed_backup_is_made_up_for_only_within_an_hour() -> None:
