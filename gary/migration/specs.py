@@ -9,7 +9,7 @@ from collections.abc import Callable
 from copy import deepcopy
 from typing import Any, Final
 
-from gary.migration import copies, dump_recipes, service_labels, special_values, system_paths_and_ties
+from gary.migration import copies, dump_recipes, mount_edits, service_labels, special_values, system_paths_and_ties
 from gary.spec import Spec
 from gary.spec.schema.application import keep_unknown, read_spec
 
@@ -18,6 +18,7 @@ PlainSpec = dict[str, Any]
 
 STEPS: Final[tuple[Callable[[PlainSpec], None], ...]] = (
     service_labels.labels_to_fields,
+    mount_edits.marks_to_fields,
     special_values.update_and_replicate,
     copies.drill_to_field,
     copies.duplicate_to_fields,

@@ -26,11 +26,3 @@ ENGINE_DOWN: Final = "its {runtime} engine does not answer"
 """In a member's status report."""
 HEALTH_CHECK_FAILED: Final = "its health check failed"
 """The start of an unhealthy container's ``reason``, as runtimes report it. The check's output may follow."""
-
-# The start of an entry in ``Mount.replaces``.
-IN_PLACE: Final = "in place "
-"""Followed by the file's own content hash. A host had this version before the deploy, so a rollback keeps it."""
-MODES: Final = "modes "
-"""Followed by a hash of the names and modes in the user's copy, which its content hash leaves out."""
-ORIGINAL_AT: Final = "original at "
-"""Followed by the node on which the deploy ran. The service on that node may have written this version."""

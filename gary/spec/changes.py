@@ -339,7 +339,9 @@ def _mounts_difference(old: tuple[Mount, ...], new: tuple[Mount, ...]) -> str:
 
 def _uploaded_versions(mounts: tuple[Mount, ...]) -> dict[str, object]:
     return {
-        shown_path(mount.beside): _digest(mount) if mount.read_only and mount.payload else mount.replaces
+        shown_path(mount.beside): _digest(mount)
+        if mount.read_only and mount.payload
+        else (mount.replaces, mount.in_place, mount.original_at, mount.modes)
         for mount in mounts
         if mount.beside
     }

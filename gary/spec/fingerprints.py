@@ -10,6 +10,7 @@ from gary.model.image_pins import UNPINNED
 from gary.spec.derived import derived
 from gary.spec.files import Payload
 from gary.spec.model import (
+    Mount,
     Service,
 )
 from gary.spec.plain_form import canonical_bytes, plain_service, unpacked
@@ -55,6 +56,13 @@ def fingerprint(service: Service) -> str:
     return hashlib.sha256(packed).hexdigest()[:_FINGERPRINT_CHARACTERS]
 
 
+def _with_edit_as_list(mount: Mount) -> Mount:
+    """An edit is hashed as one list. Other words or another order would replace the containers of edited paths."""
+    marks = mount.in_place and f"in place {mount.in_place}", mount.original_at and f"original at {mount.original_at}"
+    words = (*mount.replaces, *filter(None, (*marks, mount.modes)))
+    return replace(mount, replaces=words, modes="", in_place="", original_at="") if words else mount
+
+
 def _as_mounted(service: Service) -> Service:
     """Return ``service`` without the mount details that do not affect a container, for computing the fingerprint.
 
@@ -68,7 +76,7 @@ def _as_mounted(service: Service) -> Service:
         replace(item, beside="", source="/", payload=named(item.payload))
         if item.read_only and item.payload
         else replace(item, beside="", payload=None, imprint="")
-        for item in service.mounts
+        for item in map(_with_edit_as_list, service.mounts)
     )
     files = (replace(item, origin="", payload=None if item.version else named(item.payload)) for item in service.files)
     return replace(service, mounts=tuple(mounts), files=tuple(files))

@@ -126,8 +126,12 @@ class Mount:
       directory, is named ``.``. The others are named ``a``, ``a/b``, parents first. For a writable mount, this is the
       initial contents on the replica's home node.
     - ``imprint``: the content hash of the user's copy of a writable path.
-    - ``replaces``: the content hashes of earlier versions of a writable path, which this version replaces, and the
-      tagged words in ``gary.model.frozen_text``.
+    - ``modes``: a hash of the names and modes in that copy, which its content hash leaves out. Empty if unknown.
+    - ``replaces``: the content hashes of earlier versions of a writable path, which this version replaces.
+    - ``in_place``: the content hash of this version, if a host had it before the deploy. A rollback then keeps it.
+    - ``original_at``: the node on which the deploy ran, if the path there is the user's own copy.
+
+    A mount that reads a part of a writable path has its last four fields too, so that each edit replaces the container.
     """
 
     type: MountType
@@ -144,11 +148,20 @@ class Mount:
     beside: str = ""
     payload: Payload | None = None
     imprint: str = field(default="", repr=False)
+    modes: str = field(default="", repr=False)
     replaces: tuple[str, ...] = field(default=(), repr=False)
+    in_place: str = field(default="", repr=False)
+    original_at: str = field(default="", repr=False)
+
+    def with_edit_of(self, other: Mount) -> Mount:
+        """Return this mount with the fields that describe the last edit of ``other``."""
+        return replace(
+            self, modes=other.modes, replaces=other.replaces, in_place=other.in_place, original_at=other.original_at
+        )
 
     def of_the_host(self) -> Mount:
         """Return this mount as a plain host mount, without its relative path, uploaded files and content hashes."""
-        return replace(self, beside="", payload=None, imprint="", replaces=())
+        return replace(self, beside="", payload=None, imprint="", modes="", replaces=(), in_place="", original_at="")
 
     @property
     def is_external(self) -> bool:

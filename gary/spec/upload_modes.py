@@ -9,7 +9,6 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Mapping
 
-from gary.model.frozen_text import MODES
 from gary.spec.model import Mount
 
 
@@ -22,16 +21,11 @@ def modes_in(listing: Mapping[str, str]) -> dict[str, str]:
 
 
 def hash_modes(listing: Mapping[str, str]) -> str:
-    """Return the entry of ``Mount.replaces`` for the modes of a listing."""
+    """Return ``Mount.modes`` for a listing. Like a content hash, it begins with its kind."""
     lines = "".join(f"{name} {mode}\n" for name, mode in sorted(modes_in(listing).items()))
-    return MODES + hashlib.sha256(lines.encode()).hexdigest()[:16]
-
-
-def modes_of(mount: Mount) -> str:
-    """Return the hash of the modes in a mount's upload. It is empty if the upload has not recorded them."""
-    return next((word for word in mount.replaces if word.startswith(MODES)), "")
+    return f"modes {hashlib.sha256(lines.encode()).hexdigest()[:16]}"
 
 
 def upload_id(mount: Mount) -> str:
     """Return a text that differs between the uploads of a path with other contents or modes."""
-    return f"{mount.imprint} {modes_of(mount)}"
+    return f"{mount.imprint} {mount.modes}"

@@ -296,7 +296,7 @@ def plain_mount(service: Service, mount: Mount, seedable: Collection[str]) -> Mo
     has_data = has_initial_contents(service, mount) and mount.source not in seedable
     barred = (CREATE_HOST_PATH,) if mount.payload or has_data else ()
     flags = tuple(flag for flag in mount.flags if flag not in barred)
-    return replace(mount, beside="", payload=None, imprint="", replaces=(), flags=flags)
+    return replace(mount.of_the_host(), flags=flags)
 
 
 @contextmanager

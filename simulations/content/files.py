@@ -82,7 +82,7 @@ class Files:
             source = (
                 prepare(mount.payload, ON_DISK, mount.target) if mount.read_only and mount.payload else mount.source
             )
-            mounts.append(replace(mount, source=source, beside="", payload=None, imprint="", replaces=()))
+            mounts.append(replace(mount.of_the_host(), source=source))
         for path, base in question.creatable:
             if path not in self.own and base != "/" and base not in self.own:
                 raise ContentFailed(f"{base} is missing on this host")

@@ -33,7 +33,7 @@ class OwnCopy:
     modes: str = ""
 
     def describe(self, mount: Mount) -> Mount:
-        return replace(mount, imprint=self.imprint, replaces=(self.modes,) if self.modes else ())
+        return replace(mount, imprint=self.imprint, modes=self.modes)
 
 
 class RelativeMounts:

@@ -20,7 +20,6 @@ from gary.core.deployments.volumes.data_mounts import written_in_any_spec
 from gary.core.deployments.volumes.data_places import all_copies
 from gary.core.storage.stored_records import unpack_or_none
 from gary.core.volumes.path_search import salted_hash
-from gary.model.frozen_text import ORIGINAL_AT
 from gary.model.identity import DeploymentId, NodeId, Slot
 from gary.storage.base import DeleteRecord, PutRecord, Table, Write
 
@@ -63,5 +62,5 @@ class DataUses:
         names = written_in_any_spec(last, (slot,)) if is_ordinary else set()
         if state.is_removed and state.drill is None and (service := last.service(slot)):
             mounts = (mount for mount in service.mounts if mount.payload and not mount.read_only)
-            names.update(mount.imprint for mount in mounts if ORIGINAL_AT + node not in mount.replaces)
+            names.update(mount.imprint for mount in mounts if node != mount.original_at)
         return self.note(id, names, wall_s)

@@ -27,9 +27,6 @@ def test_the_strings_that_released_versions_compare_never_change():
         "CONTENT_KINDS": ("the image", "the path", "the secret", "the config"),
         "ENGINE_DOWN": "its {runtime} engine does not answer",
         "HEALTH_CHECK_FAILED": "its health check failed",
-        "IN_PLACE": "in place ",
-        "ORIGINAL_AT": "original at ",
-        "MODES": "modes ",
     }
 
 

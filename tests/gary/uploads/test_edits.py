@@ -76,7 +76,9 @@ class Site:
         self._archives.append(archive)
         self.versions.add(content_hash_of(own))
         word = hash_modes(portable((), file_modes(own, 10**6, math.inf, lambda name: False)))
-        mount = Mount(MountType.BIND, str(self.path), "/site", imprint=content_hash_of(own), replaces=(*outdated, word))
+        mount = Mount(
+            MountType.BIND, str(self.path), "/site", imprint=content_hash_of(own), modes=word, replaces=(*outdated,)
+        )
         return lambda: edits.apply_edits(
             self.path, self.uploaded, mount, lambda: io.BytesIO(archive), lambda: map(io.BytesIO, others)
         )

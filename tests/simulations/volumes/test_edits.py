@@ -71,7 +71,7 @@ def test_code_gets_edits_and_rollbacks_after_a_write() -> None:
 
 
 def with_modes(version: str, modes: str) -> Mount:
-    return replace(beside(version), payload=Payload.of(modes.encode()), replaces=(hash_modes({".": f" {modes}"}),))
+    return replace(beside(version), payload=Payload.of(modes.encode()), modes=hash_modes({".": f" {modes}"}))
 
 
 def is_edited_at_start(cluster: Cluster) -> bool:
@@ -97,7 +97,7 @@ def test_a_change_of_modes_is_an_edit_until_the_service_writes(kind: str) -> Non
 
 def test_an_upload_without_a_hash_of_modes_is_replaced_only_if_its_modes_differ() -> None:
     cluster = cluster_with_data()
-    deploy(cluster, shop(replace(with_modes("tree:1", "755"), replaces=())))
+    deploy(cluster, shop(replace(with_modes("tree:1", "755"), modes="")))
     emptied = replace(with_modes(EMPTY, "700"), source="/srv/other/data")
     mounts = with_modes("tree:1", "755"), emptied, with_modes("tree:1", "777")
     assert [deploy(cluster, shop(mount))["generation"] for mount in mounts] == [1, 1, 2]

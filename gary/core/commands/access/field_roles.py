@@ -42,7 +42,8 @@ FIELD_ROLES: Final[Mapping[type, Mapping[str, Role]]] = {
         address_claim backup unread""",
     ),
     model.Mount: _roles(
-        "type source target read_only size_bytes flags subpath driver options labels beside payload imprint replaces",
+        """type source target read_only size_bytes flags subpath driver options labels beside payload imprint modes
+        replaces in_place original_at""",
         admin="external_name",
     ),
     model.Hook: _roles("command user working_dir environment", admin="privileged"),

@@ -13,11 +13,9 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.volumes.data_mounts import is_replicated_path
 from gary.core.deployments.volumes.home_nodes import slots_on_same_host
 from gary.core.io.upload_requests import UploadedPath
-from gary.model.frozen_text import IN_PLACE, ORIGINAL_AT
 from gary.model.identity import NodeId, Slot, service_of
 from gary.spec import Mount, Payload, Service
 from gary.spec.host_data import EMPTY, FILE, TREE, has_initial_contents, is_within
-from gary.spec.upload_modes import modes_of
 
 SIZE_MARGIN_BYTES = 2**24
 """How much larger than the known uploads a path may be, and still be compared. It may have one that is forgotten."""
@@ -84,7 +82,7 @@ def with_versions(state: State, node: NodeId, service: Service) -> Service:
 
     def widened(mount: Mount) -> Mount:
         newest = current.get(mount.source) if mount in written else None
-        if newest is None or (newest.imprint, modes_of(newest)) != (mount.imprint, modes_of(mount)):
+        if newest is None or (newest.imprint, newest.modes) != (mount.imprint, mount.modes):
             return replace(mount, replaces=())
         return _widened(state, node, mount)
 
@@ -101,12 +99,13 @@ def is_checkout(state: State, mount: Mount, node: NodeId) -> bool:
 
     Replication copies a single file, but takes a directory out of its checkout. What appears there is incomplete.
     """
-    is_original = ORIGINAL_AT + node in mount.replaces
-    return is_original and not (mount.imprint.startswith(FILE) and is_replicated_path(state, mount.source))
+    return node == mount.original_at and not (
+        mount.imprint.startswith(FILE) and is_replicated_path(state, mount.source)
+    )
 
 
 def is_version(word: str) -> bool:
-    """Whether an imprint or an entry of ``Mount.replaces`` is the hash of known contents."""
+    """Whether an imprint is the hash of known contents."""
     return word == EMPTY or word.startswith((FILE, TREE))
 
 
@@ -119,7 +118,7 @@ def later_versions(state: State, mount: Mount) -> set[str]:
     """Return the uploads that have replaced that of ``mount``, except those that a host already had."""
     others = (other for _, other in _all_mounts(state) if other.source == mount.source and other.imprint)
     later = (other for other in others if version_of(mount) in other.replaces)
-    return {other.imprint for other in later if IN_PLACE + other.imprint not in other.replaces}
+    return {other.imprint for other in later if not other.in_place}
 
 
 def uploaded_path(state: State, source: str) -> UploadedPath:
@@ -163,7 +162,7 @@ def _widened(state: State, node: NodeId, mount: Mount) -> Mount:
 
 
 def _has_edits(mount: Mount) -> bool:
-    return mount.payload is not None and any(map(is_version, mount.replaces))
+    return mount.payload is not None and bool(mount.replaces)
 
 
 def _current_uploads(state: State) -> dict[str, Mount]:

@@ -267,7 +267,7 @@ def test_a_new_mode_is_an_edit_and_a_bytecode_cache_is_not_uploaded(project: Pro
     assert project.web.mounts[0] == first
     (project.directory / "conf/a").chmod(0o751)
     project.deploy(CONF)
-    assert (project.web.mounts[0].imprint, project.web.mounts[0].replaces != first.replaces) == (first.imprint, True)
+    assert (project.web.mounts[0].imprint, project.web.mounts[0].modes != first.modes) == (first.imprint, True)
 
 
 @pytest.mark.parametrize(("node", "exit_code"), [("b" * 16, 1), (None, 0)])

@@ -25,7 +25,7 @@ from gary.protocol.reading import read, read_or_none
 from gary.spec import Mount, SpecError
 from gary.spec.files import shown_path
 from gary.spec.host_data import EMPTY, FILE, UNKNOWN
-from gary.spec.upload_modes import hash_modes, modes_of
+from gary.spec.upload_modes import hash_modes
 
 if TYPE_CHECKING:
     from gary.protocol.replies.uploads import InspectUploadReply
@@ -43,8 +43,8 @@ async def search_edited(here: CommandedNode, deployment: Deployment, edited: Seq
 
 async def _search(here: CommandedNode, deployment: Deployment, mount: Mount) -> Seen | None:
     before = deployed_mount(deployment, mount.beside)
-    modes = modes_of(mount) if mount.imprint == before.imprint else None
-    if modes and not modes_of(before):
+    modes = mount.modes if mount.imprint == before.imprint else None
+    if modes and not before.modes:
         files = await uploaded_files(here, deployment, before)
         if files is None or hash_modes(files) == modes:
             return None

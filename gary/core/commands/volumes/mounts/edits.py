@@ -17,12 +17,10 @@ from gary.core.commands.volumes.mounts.carry_over import writable_relative_mount
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.volumes.initial_contents import is_checkout, is_version, later_versions, version_of
 from gary.core.volumes.path_search import OTHER
-from gary.model.frozen_text import IN_PLACE, ORIGINAL_AT
 from gary.model.identity import NodeId
 from gary.spec import Mount, Spec
 from gary.spec.files import shown_path
 from gary.spec.host_data import FILE, UNKNOWN
-from gary.spec.upload_modes import modes_of
 
 VERSIONS_MAX: Final = 16
 """How many earlier versions of a path are remembered. A host whose copy is older treats it as written."""
@@ -81,7 +79,7 @@ def _has_new_contents(before: Mount, mount: Mount) -> bool:
 
 def _may_have_new_modes(before: Mount, mount: Mount) -> bool:
     is_same = before.payload is not None and mount.imprint == before.imprint
-    return is_same and modes_of(mount) not in ("", modes_of(before))
+    return is_same and mount.modes not in ("", before.modes)
 
 
 def uploaded_versions(state: State, mount: Mount) -> tuple[str, ...]:
@@ -124,11 +122,11 @@ def choose_version(
     """
     path, imprint = shown_path(mount.beside), mount.imprint
     if seen is None:
-        if imprint == before.imprint and any(map(is_version, before.replaces)):
+        if imprint == before.imprint and before.replaces:
             plan.updated.append(mount.beside)  # A write may have come before the last edit.
         return before, _notes_without_edit(before, mount)
     versions = uploaded_versions(state, before)
-    modes = "" if _has_new_contents(before, mount) else modes_of(mount)
+    modes = "" if _has_new_contents(before, mount) else mount.modes
     blocked = {node: why for node in seen if (why := obstacle(state, before, imprint, node, seen[node], modes))}
     plan.kept += [mount.beside] if blocked else []
     blocked = {node: why for node, why in blocked.items() if not (is_code and why is Obstacle.WRITTEN)}
@@ -136,7 +134,7 @@ def choose_version(
     having = {
         node
         for node, version in seen.items()
-        if version == (modes or imprint) and (version not in versions or ORIGINAL_AT + node in before.replaces)
+        if version == (modes or imprint) and (version not in versions or node == before.original_at)
     }
     # A container sees an edit in its directory at once, but an editor may have replaced its single file.
     waiting = seen.keys() - blocked.keys() - (set() if imprint.startswith(FILE) and not modes else having)
@@ -147,10 +145,12 @@ def choose_version(
     proviso = f"; on {listed(unseen)} it is used only if the service has not written there" if unseen else ""
     if modes:
         having = {node for node in having if is_checkout(state, before, node)}
-    if having:
-        versions = (*(() if having == seen.keys() else versions), IN_PLACE + imprint)
-    original = (ORIGINAL_AT + client,) if client in having else ()
-    edited = replace(mount, replaces=(*versions[-VERSIONS_MAX:], *original, *filter(None, [modes_of(mount)])))
+    edited = replace(
+        mount,
+        replaces=() if having and having == seen.keys() else versions[-VERSIONS_MAX:],
+        in_place=imprint if having else "",
+        original_at=client if client in having else "",
+    )
     return edited, [f"{path} has changed and will be uploaded{proviso}"]
 
 

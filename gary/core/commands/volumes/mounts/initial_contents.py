@@ -24,13 +24,11 @@ from gary.core.deployments.volumes.volume_locations import Location
 from gary.core.host.resources import AvailableResources
 from gary.core.volumes.path_search import OTHER
 from gary.model.errors import CommandError, ErrorCode
-from gary.model.frozen_text import ORIGINAL_AT
 from gary.model.identity import Generation, NodeId, Slot, service_of
 from gary.spec import Mount, MountType, Service, Spec
 from gary.spec.files import shown_path
 from gary.spec.host_data import EMPTY, FILE, TREE, UNKNOWN, code_paths, has_initial_contents
 from gary.spec.path_index import PathIndex
-from gary.spec.upload_modes import modes_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,11 +123,11 @@ def with_uploads(spec: Spec, chosen: Mapping[str, Mount]) -> Spec:
     def with_seed(service: Service, mount: Mount) -> Mount:
         seed = chosen.get(mount.beside)
         if seed is not None and has_initial_contents(service, mount):
-            return replace(mount, payload=seed.payload, imprint=seed.imprint, replaces=seed.replaces)
+            return replace(mount, payload=seed.payload, imprint=seed.imprint).with_edit_of(seed)
         # A service that only reads the path, or a part of it, restarts with each edit too.
         if seed is None and mount.beside:
             seed = next((by_source[source] for source in index.around(mount.source)), None)
-        return mount if seed is None or mount.payload else replace(mount, replaces=seed.replaces)
+        return mount if seed is None or mount.payload else mount.with_edit_of(seed)
 
     return with_mounts(spec, with_seed)
 
@@ -233,8 +231,8 @@ def _with_replaced(state: State, mount: Mount, found: PathSearchResult, hosts: H
     was_mounted = any(mount.beside in writable_relative_mounts(spec) for spec in state.specs.values())
     is_upload = kind == TREE and (was_mounted or mount.beside in found.former)
     is_original = imprints.get(hosts.client_node) == mount.imprint and not is_upload
-    modes = [modes_of(mount)] if mount.imprint and modes_of(mount) else []
-    return replace(mount, replaces=(*sorted(earlier), *[ORIGINAL_AT + hosts.client_node] * is_original, *modes))
+    original_at, modes = hosts.client_node if is_original else "", mount.modes if mount.imprint else ""
+    return replace(mount, modes=modes, replaces=tuple(sorted(earlier)), in_place="", original_at=original_at)
 
 
 def _check_all_hosts_replied(spec: Spec, fresh: Mapping[str, Mount], found: PathSearchResult, hosts: Hosts) -> None:

@@ -25,7 +25,7 @@ from gary.model.identity import NodeId, service_of
 from gary.protocol.reading import read
 from gary.spec import Mount
 from gary.spec.host_data import UNKNOWN, has_initial_contents
-from gary.spec.upload_modes import digests_in, modes_in, modes_of, upload_id
+from gary.spec.upload_modes import digests_in, modes_in, upload_id
 
 if TYPE_CHECKING:
     from gary.protocol.replies.uploads import LeftEdit, LeftEdits, LeftEditsReply, ListUploadReply
@@ -94,7 +94,7 @@ async def find_left_edits(
     state = deployment.state
     hosts = await inspect_hosts(here, deployment, mount, imprint)
     blocked = dict(_obstacles(state, mount, imprint, modes, identity, hosts))
-    is_uploaded = imprint == mount.imprint and modes in ("", modes_of(mount))
+    is_uploaded = imprint == mount.imprint and modes in ("", mount.modes)
     versions = None
     if blocked and own is not None:
         versions = await _versions(here, deployment, mount, own, is_uploaded=is_uploaded)
@@ -114,7 +114,7 @@ async def find_left_edits(
             edits = [edit for name in edited for edit in versions.left(name, versions.last.get(name, ""))]
             is_left = bool(edits)
         else:
-            is_edited = imprint != mount.imprint or (not is_uploaded and modes_of(mount) != "")
+            is_edited = imprint != mount.imprint or (not is_uploaded and mount.modes != "")
             edits, is_left = [], why is Obstacle.NOT_RESTARTED or is_edited
         if is_left:
             rows.append(_row(state, mount, node, here.cluster.display_name(node), why, edits))
@@ -142,7 +142,7 @@ def _obstacles(
             continue
         if found.version == imprint:
             is_own = is_checkout(state, mount, node)
-            if modes not in ("", found.modes) and (is_own or (imprint, modes) == (mount.imprint, modes_of(mount))):
+            if modes not in ("", found.modes) and (is_own or (imprint, modes) == (mount.imprint, mount.modes)):
                 yield node, Obstacle.CHECKOUT if is_own else Obstacle.OLD_MODES
         elif why := obstacle(state, mount, imprint, node, found.version, modes if imprint == mount.imprint else ""):
             yield node, why
@@ -156,11 +156,10 @@ async def _versions(
     """Return None if the last upload cannot be listed."""
     if (last := own if is_uploaded else await uploaded_files(here, deployment, mount)) is None:
         return None
-    replaced = [each for each in mount.replaces if is_version(each)][-1:]
     earlier = (
         each for each in _uploads(deployment.state) if each.source == mount.source and each.payload != mount.payload
     )
-    before = next((each for each in earlier if version_of(each) in replaced), None)
+    before = next((each for each in earlier if version_of(each) in mount.replaces[-1:]), None)
     previous = None if before is None else await uploaded_files(here, deployment, before)
     return Versions(own, last, last if previous is None else previous)
 

@@ -15,11 +15,9 @@ from gary.core.commands.volumes.mounts.left_edits import find_left_edits
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.volumes.initial_contents import is_version, later_versions, version_of
-from gary.model.frozen_text import IN_PLACE
 from gary.spec import Mount, Spec, fingerprint
 from gary.spec.files import shown_path
 from gary.spec.host_data import code_paths
-from gary.spec.upload_modes import modes_of
 
 if TYPE_CHECKING:
     from gary.protocol.replies.uploads import LeftEdits
@@ -53,13 +51,13 @@ async def plan_edits(here: CommandedNode, deployment: Deployment, target: Spec) 
                 result.notes.append(f"{not_rolled_back} that generation has no upload of it")
         elif chosen[path] is not before and _already_replaces(state, mount, seen):
             chosen[path] = mount  # Replicas that have not been updated yet keep their containers.
-        elif chosen[path] is not before and IN_PLACE + before.imprint in before.replaces:
+        elif chosen[path] is not before and before.in_place:
             chosen[path] = before
             result.notes.append(f"{not_rolled_back} it was edited on its host")
     for path in edits.kept:
         mount = earlier[path]
         files = await uploaded_files(here, deployment, mount)
-        rows = await find_left_edits(here, deployment, current[path], mount.imprint, modes_of(mount), files)
+        rows = await find_left_edits(here, deployment, current[path], mount.imprint, mount.modes, files)
         result.left += staying_behind(rows, code)
     if chosen != earlier and not _may_need_snapshot(state, target, spec := with_uploads(target, chosen)):
         result.spec = spec
@@ -68,7 +66,7 @@ async def plan_edits(here: CommandedNode, deployment: Deployment, target: Spec) 
 
 def _is_comparable(before: Mount, mount: Mount) -> bool:
     """Without a hash of an upload's modes, only its host can tell whether they differ for the same contents."""
-    has_unknown_modes = mount.imprint == before.imprint and mount.payload != before.payload and not modes_of(mount)
+    has_unknown_modes = mount.imprint == before.imprint and mount.payload != before.payload and not mount.modes
     return mount.source == before.source and not has_unknown_modes
 
 
