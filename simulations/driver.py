@@ -428,8 +428,7 @@ class Driver:
         return container
 
     def _stop_container(self, host: Host, life: int, effect: StopContainer) -> None:
-        keeps = getattr(effect, "keeps", False)  # Releases before 0.18 have no such field.
-        end = host.engine.halt if keeps else host.engine.stop
+        end = host.engine.halt if effect.keeps else host.engine.stop
         self._clock.after(
             host.timing.stop(),
             self._operate,
@@ -755,6 +754,4 @@ def _apply_network(network: MemoryNetwork, wanted: Wanted) -> IoFailure | None:
 def _feed(stream: int, chunk: LogChunk | None, agent: Agent, now: float) -> list[Effect]:
     if chunk is None:
         return agent.logged(stream, None, now)
-    if chunk.at_ns:  # Agents before 0.14 never ask for times.
-        return agent.logged(stream, (chunk.stream, chunk.data), now, chunk.at_ns)
-    return agent.logged(stream, (chunk.stream, chunk.data), now)
+    return agent.logged(stream, (chunk.stream, chunk.data), now, chunk.at_ns)

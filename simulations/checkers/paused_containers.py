@@ -44,7 +44,7 @@ class PausedContainers(Checker):
         request = effect.question if isinstance(effect, RequestIo) else effect
         if not host.operator_pauses or not isinstance(request, StopContainer | FreezeContainer):
             return
-        if request.only_suspension:  # The container stays paused.
+        if isinstance(request, FreezeContainer) and request.only_suspension:  # The container stays paused.
             return
         container = next((c for c in host.engine.present(cluster.clock.now) if c.id == request.container_id), None)
         if container is None or not host.is_paused_by_operator(container):

@@ -220,7 +220,7 @@ def restore(
             print_warnings(restored_secrets.not_set_back_warnings(spec, changed))
             raise
         if finished is not None:
-            shown |= {"set_aside": finished["set_aside"], "snapshots": finished.get("snapshots", [])}
+            shown |= {"set_aside": finished["set_aside"], "snapshots": finished["snapshots"]}
         shown["missing"] = missing = missing_steps(agent, found, secret_file)
         if not as_json:
             print_stdout(*restored_lines(found, finished, missing))

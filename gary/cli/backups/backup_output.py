@@ -90,7 +90,7 @@ def _kept_lines(restore: RestoreStatus, label: str) -> list[str]:
     def line(row: ReplacedData, name: str) -> str:
         return f"{'data of an unfinished restore' if row['is_partial'] else label} on {row['node_name']}: {name}"
 
-    snapshots = [line(row, f"snapshot {row['id']} of {row['slot']}") for row in restore.get("snapshots", ())]
+    snapshots = [line(row, f"snapshot {row['id']} of {row['slot']}") for row in restore["snapshots"]]
     return [*snapshots, *(line(row, row["name"]) for row in restore["set_aside"])]
 
 

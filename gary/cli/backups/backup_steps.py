@@ -15,7 +15,6 @@ from gary.cli.exit_codes import BadInput, NotConverged
 from gary.cli.status.replica_table import problem_lines
 from gary.cli.terminal import print_warnings, progress_steps
 from gary.model.errors import CommandError, ErrorCode, GaryError
-from gary.model.versions import UPGRADE_GUIDE
 from gary.protocol import operations as ops
 from gary.spec import from_stored_json, to_json
 from gary.spec.isolation import is_isolated
@@ -78,8 +77,6 @@ def as_duplicate(agent: Client, found: ReadBackupReply, name: str) -> tuple[Read
     from gary.core.commands.backups.duplicates import duplicate
 
     cannot, status = f"cannot restore {found['name']} as {name}", None
-    if not found.get("can_duplicate"):
-        raise CommandError(ErrorCode.REFUSED, f"{cannot}: all nodes need Gary 0.18 for that", UPGRADE_GUIDE)
     try:
         status = agent.call(ops.STATUS, app=name)
     except CommandError as error:

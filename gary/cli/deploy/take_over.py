@@ -50,7 +50,7 @@ class TakeOver:
             "  3. Start the services on that host:",
         ]
         for container in reversed(self._replaced()):
-            finished = ", which has finished and does not run again" if container.get("has_finished") else ""
+            finished = ", which has finished and does not run again" if container["has_finished"] else ""
             lines.append(f"     {container['slot']} replaces {container['name']}{finished}")
             service = self.spec.service(container["service"])
             verb = "gets the data of" if service is not None and service.replicate else "stays on"
@@ -66,7 +66,7 @@ class TakeOver:
         lines = [
             f"  {each['name']} has {counted(left['count'], 'file')} in: {', '.join(left['paths'])}"
             for each in self.plan["containers"]
-            if (left := each.get("left_files")) and left["count"]
+            if (left := each["left_files"])["count"]
         ]
         title = "These files are outside the mounts, so they stay in Compose's containers; 'docker cp' can copy them:"
         return [title, *lines] if lines else []

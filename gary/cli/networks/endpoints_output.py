@@ -19,7 +19,7 @@ def endpoints_table(answer: EndpointsReply, *, is_verbose: bool = False) -> Rend
     table = TextTable(
         "SERVICE", "SLOT", "NODE", "ENDPOINT", "CONTAINER PORT", spare=("CONTAINER PORT", "SERVICE", "NODE")
     )
-    rows = [(row, "ingress") for row in answer.get("ingress", [])]
+    rows = [(row, "ingress") for row in answer["ingress"]]
     rows += [(row, row["slot"]) for row in in_slot_order(answer["endpoints"])]
     for row, slot in rows:
         ports = f"{row['address']}:{row['port']}", f"{row['container_port']}/{row['protocol']}"

@@ -84,7 +84,6 @@ def trouble_sections(answer: StatusReply) -> list[RenderableType]:
     missing, with_notes = missing_and_noted(answer)
     return [
         *section("Nodes that are down", _down_nodes(answer), PENDING),
-        *section("Waiting for an upgrade", _upgrade_waits(answer), PENDING),
         *section("Updates", rolling_update_status.lines(answer), PENDING),
         *section("Notes", problem_lines(with_notes), PENDING),
         *section("Missing", [*problem_lines(missing), *map(replication_line, under_replicated(answer))], BAD),
@@ -141,11 +140,6 @@ def _data_table(answer: StatusReply) -> RenderableType:
 
 def _service_labels(answer: StatusReply) -> list[str]:
     return [f"{row['name']}: {key}={value}" for row in answer["services"] for key, value in row["labels"].items()]
-
-
-def _upgrade_waits(answer: StatusReply) -> list[str]:
-    older = ", ".join(answer["cannot_read"])
-    return [f"{older} cannot run this deployment until upgraded to a newer Gary version"] if older else []
 
 
 def _limits(grant: GrantRow) -> str:

@@ -47,7 +47,7 @@ class TrustReply(TypedDict):
     expelled: list[Expulsion]
     operators: list[str]
     grants: list[GrantRow]
-    pattern_grants: NotRequired[list[PatternGrantRow]]
+    pattern_grants: list[PatternGrantRow]
 
 
 class InviteReply(TypedDict):

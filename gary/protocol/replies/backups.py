@@ -135,7 +135,7 @@ class ReplacedSnapshot(ReplacedData):
 
 
 class RestoreStatus(TypedDict):
-    """``waiting``: the slots whose data is not back yet. Gary 0.17 sends no ``snapshots``."""
+    """``waiting``: the slots whose data is not back yet."""
 
     id: str
     backup: str
@@ -143,7 +143,7 @@ class RestoreStatus(TypedDict):
     needs_host: list[str]
     failures: list[RestoreFailure]
     set_aside: list[SetAsideRow]
-    snapshots: NotRequired[list[ReplacedSnapshot]]
+    snapshots: list[ReplacedSnapshot]
 
 
 class StatusOfBackups(TypedDict, total=False):
@@ -164,7 +164,7 @@ class RunBackupReply(TypedDict, total=False):
 
 
 class BackupSlotsReply(TypedDict, total=False):
-    """The current ``step``, the ``failure``, or the saved ``parts``. Gary 0.17 sends no ``small_dumps``."""
+    """The current ``step``, the ``failure``, or the saved ``parts``."""
 
     step: str
     failure: str

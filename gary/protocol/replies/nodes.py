@@ -33,7 +33,7 @@ class NodeRow(TypedDict):
     name: str
     address: str
     status: str
-    version: NotRequired[str]
+    version: str
     missed_by: list[str]
     conditions: dict[str, bool] | None
     problems: list[ProblemRow]

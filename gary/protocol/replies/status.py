@@ -4,7 +4,6 @@ from typing import NotRequired, TypedDict
 
 from gary.protocol.replies.access import GrantRow
 from gary.protocol.replies.backups import BackupSummary, StatusOfBackups
-from gary.protocol.replies.common import Fields
 from gary.protocol.replies.deploy import ViolationRow
 from gary.protocol.replies.drills import DrillRow, StatusOfDrills
 from gary.protocol.replies.problems import ProblemRow, WithProblems
@@ -276,17 +275,11 @@ class ServiceVersion(TypedDict):
 
 
 class VersionedFields(TypedDict, total=False):
-    """Only Gary 0.18 sends ``bound_by_anonymous_volumes`` and ``mixed_versions``, and only 0.17 the rest.
-
-    ``anonymous_data``: the services that have an anonymous volume, and do not yet stay on their hosts for it.
-    """
+    """A status has these only if they are not empty."""
 
     bound_by_anonymous_volumes: list[str]
     bound_by_databases: list[str]
     mixed_versions: list[ServiceVersion]
-    anonymous_data: list[str]
-    waiting: list[Fields]
-    upgrade_has_ended: bool
 
 
 class DocumentStatus(VersionedFields, NetworkField):
@@ -467,10 +460,10 @@ class ReplicaRow(ReportedReplica):
 
 
 class EndpointsReply(TypedDict):
-    """``unreported``: the names of the nodes whose ``replicas`` are missing. Gary 0.17 omits ``ingress``."""
+    """``unreported``: the names of the nodes whose ``replicas`` are missing."""
 
     endpoints: list[EndpointRow]
-    ingress: NotRequired[list[EntryRow]]
+    ingress: list[EntryRow]
     addresses: list[AddressRow]
     names: list[NameRow]
     name: str

@@ -91,7 +91,7 @@ def a_listing(*summaries: Mapping[str, object], **more: object) -> dict[str, Any
 
 
 def some_endpoints(*endpoints: Mapping[str, object]) -> dict[str, Any]:
-    empty = {"addresses": [], "names": [], "name": "shop", "replicas": [], "unreported": []}
+    empty = {"ingress": [], "addresses": [], "names": [], "name": "shop", "replicas": [], "unreported": []}
     return {"endpoints": list(endpoints), **empty}
 
 

@@ -380,14 +380,6 @@ def test_deploy_also_prints_changes_that_stop_no_container(
     assert result.stdout == "shop: would be changed\n  ~ resilience 3 -> 2\n  ~ web: restart policy changed\n"
 
 
-def test_status_names_the_nodes_that_cannot_read_the_deployment(agent: AgentDouble, commands: PreparedCommands) -> None:
-    commands.answers["status"] = WHOLE | {"cannot_read": ["node-c"]}
-    shown = gary(agent, "status", "shop")
-    assert "node-c cannot run this deployment until upgraded" in shown.stdout
-    commands.answers["status"] = WHOLE
-    assert "upgrade" not in gary(agent, "status", "shop").output
-
-
 @pytest.mark.parametrize(
     ("upgraded", "is_finished", "step"),
     [

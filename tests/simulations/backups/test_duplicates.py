@@ -128,15 +128,11 @@ def test_a_restore_that_has_begun_finishes_without_its_command_and_refuses_a_dep
     assert it.on_duplicate("status")["restore"]["waiting"] == []
 
 
-def test_the_original_an_application_with_backups_and_a_cluster_with_older_nodes_are_refused():
+def test_the_original_and_an_application_with_backups_are_refused():
     it = Scene(DB, WEB)
     deployed(it.cluster, it.member, replace(shop(), name="blog"))
     assert it.gary("restore", "shop", "--name", "shop", "--yes")[0] == 2
     assert "has backups of its own" in it.gary("restore", "shop", "--name", "blog", "--yes")[1]
-    it.cluster.hosts[1].version = "0.17.0"
-    it.cluster.restart(it.cluster.hosts[1])
-    it.cluster.run(10.0)
-    assert "all nodes need Gary 0.18" in it.gary("restore", "shop", "--name", NAME, "--yes")[1]
     assert (it.held(NAME), it.held("blog")[1].spec.restore) == (None, None)
 
 

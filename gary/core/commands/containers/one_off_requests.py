@@ -95,7 +95,7 @@ def _choose_node(
     chosen = command.arguments.get("node")
     local = (node for node in place.preferred if node == here.node)
     others = rendezvous(service.name, members)
-    # Runs that begin at once must claim new data for the same node. Gary 0.17 has left its data there too.
+    # Runs that begin at once must claim new data for the same node.
     ranked = sorted((*local, *place.preferred, *others), key=lambda node: fault_fitness(view, node, service).grade)
     for node in (chosen, *(others if place.homeless else ranked)):
         room = here.cluster.room(node) if isinstance(node, str) and node in members else None

@@ -69,7 +69,7 @@ def _check_one_home(here: CommandedNode, state: State, group: GroupSpec) -> None
 
 
 def _check_old_stores(here: CommandedNode, state: State, after: State) -> None:
-    """Refuse a new mount of a volume that Gary 0.14 may have left in a store."""
+    """Refuse a new mount of a volume that may still be in a store without ``has_no_others``."""
     locations = state.data.locations
     added = {name for each in after.services.values() for name in after.data.locations.names_used(each)}
     added.difference_update(*map(locations.names_used, state.services.values()))

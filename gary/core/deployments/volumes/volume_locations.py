@@ -167,7 +167,7 @@ class VolumeLocations:
         self._caches -= self._borrowed
 
     def _paths_on_other_hosts(self, state: Records, proven: Iterable[tuple[NodeId, str]]) -> Iterator[str]:
-        """Yield the formerly written paths that Gary 0.14 has let a service read on a host that has its own copy."""
+        """Yield the formerly written paths that a service already reads on a host that has its own copy."""
         claims = [claim for claims in self._claims.values() for claim in claims]
         paths = {claim.name for claim in claims if claim.name.startswith("/") and not self.is_covered(claim.name)}
         hosts = {home.node for home in state.homes} | {claim.node for claim in claims}
@@ -176,7 +176,7 @@ class VolumeLocations:
                 yield from paths.intersection(sources(state.services[service], read_only=True))
 
     def _claims_of_homes(self, state: Records) -> Iterator[Location]:
-        """Yield each slot's latest claim to each volume. Gary 0.14 records a release only as a move of the slot."""
+        """Yield each slot's latest claim to each volume. A release may be recorded only as a move of the slot."""
         latest: dict[tuple[Slot, str], HomeRecord] = {}
         for home in sorted(state.homes, key=lambda home: (-home.turn, home.since, home.node)):
             for name in self.names(home.sources):

@@ -176,8 +176,8 @@ def with_sources(spec: Spec, sources: Mapping[str, str], old: Spec | None = None
 def with_host_paths(state: State, spec: Spec, completed: Callable[[Spec], Spec]) -> Spec:
     """Return ``spec`` with bind mounts left as plain host paths, not uploads, for services that already run that way.
 
-    This applies only to services that are otherwise unchanged, so redeploying a file that Gary 0.1 deployed replaces
-    and moves no containers. ``completed`` adds the other fields that a deploy carries over.
+    This applies only to services that are otherwise unchanged, so deploying the same file again replaces and moves no
+    containers. ``completed`` adds the other fields that a deploy carries over.
     """
     working = [service for service in state.services.values() if not _has_only_failed(state, service.name)]
     plain = {(service.name, mount.source) for service in working for mount in service.mounts if _is_of_host(mount)}
