@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, NotRequired
+from typing import TYPE_CHECKING
 
 from gary.cli.connection.client import Client, brief_status
 from gary.cli.output.cells import local_time
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
         application: str | None
         domains: list[str]
-        limits: NotRequired[GrantLimits]
+        limits: GrantLimits | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,4 +148,4 @@ def _rows_of(agent: Client, app: str) -> list[ListedGrant]:
 
 
 def _rows(grants: list[GrantRow], application: str | None) -> list[ListedGrant]:
-    return [{"application": application, "domains": [], **grant} for grant in grants]
+    return [{"application": application, "domains": [], "limits": None, **grant} for grant in grants]

@@ -235,9 +235,9 @@ def test_in_the_proxys_network_a_preview_exchanges_traffic_only_with_the_proxy_a
     assert subprocess.check_output(command, text=True) == "1\n"
 
 
-def test_the_kernel_limits_a_preview_and_does_not_let_it_lower_its_oom_score(scene, job):
+def test_a_preview_has_its_limits_and_cannot_lower_its_oom_score_below_productions(scene, job):
     (container,) = (each for each in scene.first.running() if each.slot == "prone/1")
     config = scene.first.engine.ask("GET", f"/containers/{container.id}/json")["HostConfig"]
     assert (config["Memory"], config["PidsLimit"]) == (512 * 2**20, 512)
-    lowering = "{ echo 0 > /proc/1/oom_score_adj; } 2>/dev/null; cat /proc/1/oom_score_adj"
+    lowering = "{ echo -1 > /proc/1/oom_score_adj; } 2>/dev/null; cat /proc/1/oom_score_adj"
     assert scene.first.docker("exec", container.id, "sh", "-c", lowering).strip() == "1000"

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from gary.network.base import VirtualAddress, Wanted, router_of
+from gary.network.base import Client, VirtualAddress, Wanted, router_of
 from gary.network.testing import BLOG, SHOP, container, network, part
 from tests.engines.releases import PREVIOUS, REPOSITORY, released
 from tests.gary.network.hosts import PATIENCE_S, Place
@@ -135,7 +135,7 @@ def test_connections_on_one_host_survive_an_upgrade_from_the_last_release_and_th
 
 
 @pytest.mark.soak
-def test_a_kernel_without_bridge_rules_still_balances_connections() -> None:
+def test_a_kernel_without_bridge_rules_still_balances_connections_but_isolates_no_preview() -> None:
     with site() as place:
         assert place.entry.agent.apply(Wanted()) == ""
         place.shell("""
@@ -149,4 +149,6 @@ END
         """)
         place.publish()
         assert sources(run_container(place.entry, CLIENT), place.near, TO_NEAR) == {ROUTER}
+        with_preview = replace(network(SHOP, 1), clients=(Client(CLIENT),), enclosures=((CLIENT,),))
+        assert "cannot isolate previews" in place.entry.agent.apply(Wanted((with_preview,)))
         assert place.entry.agent.apply(Wanted()) == ""

@@ -10,6 +10,8 @@ from gary.core.client.local_artifacts import LocalArtifacts
 from gary.core.client.signing import _recipients
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.roles import matches
+from gary.network.base import NetworkFailed
+from gary.network.memory import MemoryNetwork
 from gary.protocol import operations as ops
 from gary.protocol.operations import OPERATIONS
 from gary.runtime.other_containers import OtherMount
@@ -313,6 +315,22 @@ def test_in_the_proxys_network_a_preview_reaches_only_the_proxy_and_itself():
             assert {each for each, end in ends.items() if end.reaches(address)} == {name}, address
             assert proxy.reaches(address) == target.addresses
     assert ends["shop-pr-1"].reaches("api") == scene.traffic.one("api/1").addresses
+
+
+def test_a_preview_starts_only_after_its_host_has_isolated_it(monkeypatch):
+    scene, shape = Scene(), MemoryNetwork.shape
+
+    def failing(network, wanted):
+        shape(network, wanted)
+        if any(each.enclosures for each in wanted.networks):
+            raise NetworkFailed("cannot isolate previews")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(MemoryNetwork, "shape", failing)
+        scene.run("deploy", spec=to_json(site()))
+        scene.cluster.run(10.0)
+        assert len(list(scene.traffic.running("web/1"))) == 1
+    assert scene.cluster.run_until(lambda: is_whole(scene.cluster, scene.first, "shop-pr-1"), 60.0, 0.5)
 
 
 def test_the_proxy_gets_no_preview_with_the_domain_of_another_application():

@@ -24,7 +24,8 @@ from gary.spec import Mode, Service, Spec
 
 ANSWER_WAIT_S: Final = 3.0
 _FIRST_VICTIM: Final = ("oom_score_adj", 1000)
-"""Without the capability ``SYS_RESOURCE``, a process cannot lower the score that the engine has given it."""
+"""Without the capability ``SYS_RESOURCE``, a process cannot lower the score that the engine has given it. If the engine
+lacks that capability too, as it may in a container, the process can lower it to 0."""
 _PRIVILEGES: Final = frozenset(
     {"oom_score_adj", "oom_kill_disable", "memswap_limit", "cpu_shares", "cpu_rt_period", "cpu_rt_runtime"}
 )
