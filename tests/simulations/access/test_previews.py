@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from dataclasses import replace
 
 import pytest
@@ -21,6 +22,7 @@ from gary.spec.external import secret
 from simulations.content.placeholders import blobs_of
 from tests.simulations.access.test_confinement import BACKUP, PROXY, TOKEN, volume
 from tests.simulations.access.test_roles import KEY, THIRD
+from tests.simulations.containers.test_one_offs import one_offs
 from tests.simulations.deploy.test_from_compose import composed
 from tests.simulations.images.test_content import ONE
 from tests.simulations.networks.test_proxies import Proxy, edge
@@ -315,6 +317,16 @@ def test_in_the_proxys_network_a_preview_reaches_only_the_proxy_and_itself():
             assert {each for each, end in ends.items() if end.reaches(address)} == {name}, address
             assert proxy.reaches(address) == target.addresses
     assert ends["shop-pr-1"].reaches("api") == scene.traffic.one("api/1").addresses
+
+
+def test_a_one_off_container_of_a_preview_is_isolated_too():
+    scene = Scene()
+    scene.deploy(site())
+    client = scene.cluster.operator(scene.first, KEY, wait_s=5.0, key_socket=True)
+    with contextlib.suppress(TimeoutError):  # Its container waits for the client to start it.
+        list(client.command(ops.RUN, {"app": "shop-pr-1", "service": "web"}))
+    ((host, _),) = one_offs(scene.cluster)
+    assert [len(group) for each in host.private_network.applied.networks for group in each.enclosures] == [2]
 
 
 def test_a_preview_starts_only_after_its_host_has_isolated_it(monkeypatch):
