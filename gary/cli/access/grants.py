@@ -139,7 +139,7 @@ def _if_available(scope: str, read: Callable[[], list[ListedGrant]]) -> Iterator
 
 def _rows_of_cluster(agent: Client) -> list[ListedGrant]:
     trust = agent.call(ops.TRUST)
-    patterns = (_rows([each], each["pattern"])[0] for each in trust.get("pattern_grants", ()))
+    patterns = (_rows([each], each["pattern"])[0] for each in trust["pattern_grants"])
     return [*_rows(trust["grants"], None), *patterns]
 
 
