@@ -102,7 +102,7 @@ def _deployment(deployment: Any) -> dict[str, Any]:
                 "node": p.node,
                 "state": p.state.value,
                 "generation": str(p.generation),
-                "reason": p.reason,
+                "reason": p.reason.text,
             }
             for p in state.promises
         ],

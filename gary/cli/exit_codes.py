@@ -11,7 +11,6 @@ import typer
 
 from gary.cli.terminal import discard_stdout, print_json, print_stderr, with_global_options
 from gary.model.errors import CommandError, ConfigError, ErrorCode, GaryError
-from gary.model.reasons import describe
 from gary.text.shortening import first_lines
 
 FAILED = 1
@@ -103,9 +102,7 @@ def reports_errors(command: Callable[P, None]) -> Callable[P, None]:
                 print_json(CommandError(reported.code, reported.message, hint, reported.details).to_json())
             if isinstance(error, BadInput | ConfigError):
                 print_stderr(*first_lines(error.problems, "errors"))
-            # An agent's error may quote a stored reason. The CLI's own errors may quote logs, which must stay intact.
-            message = describe(reported.message) if isinstance(error, CommandError) else reported.message
-            fail(code, error.lines if isinstance(error, LongError) else [message], reported.hint)
+            fail(code, error.lines if isinstance(error, LongError) else [reported.message], reported.hint)
         except KeyboardInterrupt:
             raise typer.Exit(INTERRUPTED) from None
         except BrokenPipeError:

@@ -8,7 +8,6 @@ from collections.abc import Callable, Sequence
 from gary.core.clock import Clock
 from gary.core.io.effects import Event, Notify
 from gary.model.identity import Slot
-from gary.model.reasons import describe
 
 EVENTS_MAX = 1000
 
@@ -24,7 +23,7 @@ class EventLog:
 
     def tell(self, kind: str, message: str, *, deployment: str = "", slot: Slot = "", state: str = "") -> None:
         """Log an event and notify the listeners. Stored reasons that ``message`` quotes are reworded for display."""
-        self.add(Event(self._clock.wall_s(), kind, describe(message), deployment, slot, state))
+        self.add(Event(self._clock.wall_s(), kind, message, deployment, slot, state))
 
     def add(self, event: Event) -> None:
         self.past.append(event)

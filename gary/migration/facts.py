@@ -7,12 +7,17 @@ from typing import Any, Final
 
 from gary.core.deployments.documents.document_entries import SPECS, Place
 from gary.core.deployments.documents.fact_values import pack, unpack
-from gary.migration import access, promise_marks, service_labels, special_values
+from gary.migration import access, promise_marks, reason_texts, service_labels, special_values
 from gary.migration.specs import migrated_spec
 from gary.spec import encode
 
 STEPS: Final[Mapping[str, tuple[Callable[[str, Any], Any], ...]]] = {
-    "promises": (promise_marks.marks_to_fields,),
+    "promises": (promise_marks.marks_to_fields, reason_texts.promise),
+    "endings": (reason_texts.ending,),
+    "runs": (reason_texts.runs,),
+    "trials": (reason_texts.quoting_fact,),
+    "rollbacks": (reason_texts.quoting_fact,),
+    "crashes": (reason_texts.quoting_fact,),
     "members": (special_values.membership,),
     "memory": (special_values.memory,),
     "volumes": (special_values.location,),

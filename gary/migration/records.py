@@ -7,10 +7,11 @@ from typing import Any, Final
 
 from gary.core.deployments.documents.fact_values import pack
 from gary.core.storage.stored_records import unpack_or_none
-from gary.migration import special_values
+from gary.migration import reason_texts, special_values
 from gary.storage.base import DeleteRecord, PutRecord, Stored, Table, Write
 
 STEPS: Final[Mapping[tuple[Table, str], Callable[[Any], Any]]] = {
+    (Table.DEPLOYMENT, "failure/"): reason_texts.failure_record,
     (Table.DEPLOYMENT, "homes/"): special_values.retained_homes,
 }
 """For a table and the start of a record's name, the function that takes the unpacked value and returns the new one.

@@ -1,34 +1,11 @@
-"""Reason codes: why a slot is in its state, for decisions and for the ``reason_code`` field of the API.
-
-A promise stores its reason as one string, which starts with a literal of ``gary.model.frozen_text`` if it has a code.
-Only this module decodes that string. Agents of every release write the same literals, so their promises have codes too.
-"""
+"""Why a slot is in its state: a text for users, and fields for decisions and for the API. No code reads the text."""
 
 from __future__ import annotations
 
-import re
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
 from enum import StrEnum
-from typing import Final
-
-from gary.model import frozen_text
-
-SCHEDULED: Final = "scheduled"
-"""The stored reason of a scheduled job's promise. Agents compare it, so it must never change."""
-NOT_COPIED: Final = "finished, but not copied: "
-"""The start of the stored reason of a job whose result is only on the home. It must never change either."""
-DATA_MISSING: Final = "needs its data: "
-"""The start of the stored reason of a replica whose volume or directory is gone. It must never change either."""
-NO_LEASE: Final = "fenced: no other voter has renewed the lease"
-"""The stored reason of a container that resumes with the next lease. Agents compare it too."""
-AWAITS_DEPENDENCIES: Final = "; it starts again when its dependencies are back"
-"""The end of the stored reason of a server that failed while a dependency was down. It must never change either."""
-STOPPED: Final = "the service was stopped"
-"""The stored reason of a withdrawn promise whose container is gone after ``gary stop``. It must never change either."""
-STOPPED_BY_HAND: Final = "the container was stopped by hand"
-"""The stored reason of a container that stays stopped after ``docker stop``. It must never change either."""
-RESTARTING: Final = "restarting"
-NO_SUBNET: Final = "no subnet is left in the network "
-"""Precedes the network's name at the end of a stored reason. It must never change either."""
+from typing import Any, Final
 
 
 class ReasonCode(StrEnum):
@@ -37,7 +14,7 @@ class ReasonCode(StrEnum):
     NONE = "none"
     STARTED = "started"
     """The container runs and is not healthy yet. Stored only if a ``service_started`` dependency needs it, or if
-    the container has data and was restarted or fails its health check.
+    the container has data and fails its health check.
     """
     RESTARTING = "restarting"
     """The run that was healthy has ended, and the next one is not healthy yet."""
@@ -62,6 +39,8 @@ class ReasonCode(StrEnum):
     """A start or an update waits for another slot, usually because of ``depends_on``."""
     WAITING_FOR_CONTENT = "waiting_for_content"
     """An image, a bind mount, a secret or a config is being downloaded."""
+    NO_LEASE = "no_lease"
+    """The container is frozen, and resumes with the next lease."""
     OTHER = "other"
 
     @property
@@ -70,96 +49,101 @@ class ReasonCode(StrEnum):
         return self in (ReasonCode.PAUSED, ReasonCode.STOPPED_BY_HAND)
 
 
-_EXACT: Final = {
-    "": ReasonCode.NONE,
-    frozen_text.STARTED: ReasonCode.STARTED,
-    frozen_text.UNHEALTHY: ReasonCode.UNHEALTHY,
-    frozen_text.PAUSED: ReasonCode.PAUSED,
-    frozen_text.COMPLETED: ReasonCode.COMPLETED,
-    SCHEDULED: ReasonCode.SCHEDULED,
-    STOPPED: ReasonCode.STOPPED,
-    STOPPED_BY_HAND: ReasonCode.STOPPED_BY_HAND,
-}
-_DISPLAYED: Final = {
-    frozen_text.STARTED: "running, not healthy yet",
-    frozen_text.UNHEALTHY: "the health check failed",
-    frozen_text.EXITED: "the container exited with ",
-    frozen_text.NOT_UPDATED: "still running the old version: ",
-    frozen_text.UPDATE_WAITING: "the update is waiting for ",
-    frozen_text.WAITING: "waiting for ",
-}
+@dataclass(frozen=True, slots=True)
+class Reason:
+    """A reason prints as its text, and is false without one.
+
+    ``exit_code``: that of the container whose exit it tells of, if it is known. ``full_network``: the network that has
+    no subnet left. ``awaits_dependencies``: the exit is final only until the service's dependencies are back.
+    ``has_failed_checks``: a container that has only ``STARTED`` keeps running although its health check fails.
+    """
+
+    text: str
+    code: ReasonCode = ReasonCode.OTHER
+    exit_code: int | None = None
+    full_network: str = ""
+    awaits_dependencies: bool = False
+    has_failed_checks: bool = False
+
+    def __bool__(self) -> bool:
+        return self.text != ""
+
+    def __str__(self) -> str:
+        return self.text
+
+    def shortened(self, length_max: int) -> Reason:
+        return self if len(self.text) <= length_max else replace(self, text=self.text[:length_max])
 
 
-def code_of(reason: str) -> ReasonCode:
-    """Return the code of a stored reason."""
-    if reason in _EXACT:
-        return _EXACT[reason]
-    if reason.startswith(frozen_text.EXITED):
-        return ReasonCode.EXITED
-    if reason == RESTARTING or reason.startswith(f"{RESTARTING} after "):
-        return ReasonCode.RESTARTING
-    if reason.startswith(frozen_text.NOT_UPDATED):
-        return ReasonCode.NOT_UPDATED
-    if reason.startswith(DATA_MISSING):
-        return ReasonCode.DATA_MISSING
-    if reason.startswith(NOT_COPIED):
-        return ReasonCode.NOT_COPIED
-    for prefix in (frozen_text.WAITING, frozen_text.UPDATE_WAITING):
-        if reason.startswith(prefix):
-            awaited = reason.removeprefix(prefix)
-            if awaited.startswith(frozen_text.CONTENT_KINDS):
-                return ReasonCode.WAITING_FOR_CONTENT
-            if "/" in awaited.partition(" ")[0]:
-                return ReasonCode.WAITING_FOR_SLOT
-    return ReasonCode.OTHER
+NONE: Final = Reason("", ReasonCode.NONE)
+STARTED: Final = Reason("running, not healthy yet", ReasonCode.STARTED)
+SLOW_TO_START: Final = replace(STARTED, has_failed_checks=True)
+RESTARTING: Final = Reason("restarting", ReasonCode.RESTARTING)
+UNHEALTHY: Final = Reason("the health check failed", ReasonCode.UNHEALTHY)
+PAUSED: Final = Reason("the container is paused", ReasonCode.PAUSED)
+COMPLETED: Final = Reason("completed", ReasonCode.COMPLETED)
+SCHEDULED: Final = Reason("scheduled", ReasonCode.SCHEDULED)
+STOPPED: Final = Reason("the service was stopped", ReasonCode.STOPPED)
+STOPPED_BY_HAND: Final = Reason("the container was stopped by hand", ReasonCode.STOPPED_BY_HAND)
+NO_LEASE: Final = Reason("fenced: no other voter has renewed the lease", ReasonCode.NO_LEASE)
 
 
-def awaits_dependencies(reason: str) -> bool:
-    """Whether a stored reason is that of an exit which is final only until the service's dependencies are back."""
-    return reason.endswith(AWAITS_DEPENDENCIES)
+def plain(text: str) -> Reason:
+    """Return the reason for a text that affects no decision, and may be empty."""
+    return Reason(text) if text else NONE
 
 
-def full_network_in(reason: str) -> str:
-    """Return the network that has no subnet left according to a stored reason, or an empty string."""
-    return reason.partition(NO_SUBNET)[2]
-
-
-def exit_code_of(reason: str) -> int | None:
-    """Return the exit code in a reason made by ``exited``, or None if it has none."""
-    found = re.match(rf"(?:{RESTARTING} after )?{frozen_text.EXITED}code ([0-9]{{1,3}})\b", reason)
-    return int(found[1]) if found else None
-
-
-def exited(exit_code: int | None, detail: str = "") -> str:
-    """Return the stored reason for a container that exited."""
+def exited(exit_code: int | None, detail: str = "") -> Reason:
     code = "an unknown code" if exit_code is None else f"code {exit_code}"
-    return frozen_text.EXITED + code + (f": {detail}" if detail else "")
+    text = f"the container exited with {code}" + (f": {detail}" if detail else "")
+    return Reason(text, ReasonCode.EXITED, exit_code)
 
 
-def restarting_after(cause: str) -> str:
-    """Return the stored reason of a replica that has been healthy, and is started again."""
-    return f"{RESTARTING} after {cause}"
+def restarting_after(cause: Reason) -> Reason:
+    return Reason(f"restarting after {cause}", ReasonCode.RESTARTING, cause.exit_code)
+
+
+def no_subnet(network: str) -> Reason:
+    return Reason(f"no subnet is left in the network {network}", full_network=network)
 
 
 def waiting_for(awaited: str) -> str:
-    """Return the stored reason for a start that waits. ``awaited`` begins with a slot or a kind of content."""
-    return frozen_text.WAITING + awaited
+    return f"waiting for {awaited}"
 
 
-def update_waiting(reason: str) -> str:
+def update_waiting(reason: Reason) -> Reason:
     """Turn the reason why a start waits into the reason of a running container whose update waits."""
-    if not reason.startswith(frozen_text.WAITING):
-        return f"the update is delayed: {reason}"
-    return frozen_text.UPDATE_WAITING + reason.removeprefix(frozen_text.WAITING)
+    if reason.code in (ReasonCode.WAITING_FOR_SLOT, ReasonCode.WAITING_FOR_CONTENT):
+        return replace(reason, text=f"the update is {reason}")
+    return Reason(f"the update is delayed: {reason}")
 
 
-def not_updated(cause: str) -> str:
-    """Return the stored reason for an old container that cannot be replaced."""
-    return frozen_text.NOT_UPDATED + cause
+def not_updated(cause: Reason) -> Reason:
+    """Return the reason of an old container that cannot be replaced."""
+    return Reason(f"still running the old version: {cause}", ReasonCode.NOT_UPDATED, full_network=cause.full_network)
 
 
-def describe(text: str) -> str:
-    """Reword the stored reasons in ``text`` for display. The result must not be stored or compared."""
-    for stored, displayed in _DISPLAYED.items():
-        text = text.replace(stored, displayed)
-    return text
+def encode_reason(reason: Reason) -> dict[str, Any]:
+    """Return the stored form: the fields that differ from those of ``NONE``, by name."""
+    fields = ((name, getattr(reason, name)) for name in Reason.__slots__)
+    return {name: value for name, value in fields if value != getattr(NONE, name)}
+
+
+def decode_reason(fields: object) -> Reason:
+    """Decode the result of ``encode_reason``. An unknown code is ``OTHER``. Raises ``TypeError``."""
+    if not isinstance(fields, Mapping):
+        raise TypeError("invalid reason: expected a map")
+    if not fields:
+        return NONE
+    code, exit_code = str(fields.get("code", ReasonCode.NONE)), fields.get("exit_code")
+    return Reason(
+        str(fields.get("text", "")),
+        ReasonCode(code) if code in _CODES else ReasonCode.OTHER,
+        exit_code if type(exit_code) is int else None,
+        str(fields.get("full_network", "")),
+        fields.get("awaits_dependencies") is True,
+        fields.get("has_failed_checks") is True,
+    )
+
+
+_CODES: Final = frozenset(ReasonCode)

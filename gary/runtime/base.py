@@ -18,7 +18,6 @@ from enum import StrEnum
 from importlib.metadata import entry_points
 from typing import Protocol, runtime_checkable
 
-from gary.model.frozen_text import HEALTH_CHECK_FAILED
 from gary.runtime.errors import UnknownRuntime
 from gary.spec import Mount, MountType, Service
 from gary.volumes.replication.snapshots import ReplicatedMounts
@@ -28,16 +27,17 @@ LABEL_CONFINED = "gary.confined"
 """Another application gets a volume with this label only as an external one. The key could read what it writes."""
 HELPER_VOLUME_PREFIX = "gary.replicated."
 NO_FILES = "cannot mount secrets or configs: the container engine is on another machine; run the agent on that machine"
+_CHECK_FAILED = "the health check failed"
 
 
 def health_check_failed(output: str) -> str:
     """Return the reason that a runtime reports for an unhealthy container."""
-    return HEALTH_CHECK_FAILED + (f": {output}" if output else "")
+    return _CHECK_FAILED + (f": {output}" if output else "")
 
 
 def health_check_output(reason: str) -> str:
     """Return the check's output from a reason made by ``health_check_failed``."""
-    return reason.removeprefix(HEALTH_CHECK_FAILED).removeprefix(": ")
+    return reason.removeprefix(_CHECK_FAILED).removeprefix(": ")
 
 
 class ContainerState(StrEnum):

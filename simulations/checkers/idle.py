@@ -43,7 +43,9 @@ class GossipSettled(Checker):
             yield f"{len(gossiping)} of {len(hosts)} agents, including {gossiping[0].name}, are still gossiping"
         for host in hosts:
             states = [] if host.agent is None else [each.state for each in host.agent.deployments.values()]
-            if any("engine is not responding" in p.reason for state in states for p in state.promises_of(host.node)):
+            if any(
+                "engine is not responding" in p.reason.text for state in states for p in state.promises_of(host.node)
+            ):
                 yield f"{host.name} has not reported yet that its engine responds again"
         views = Counter(host.agent.swim.digest for host in hosts if host.agent is not None)
         if len(views) > 1:

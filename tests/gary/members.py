@@ -45,6 +45,7 @@ from gary.core.volumes.known_directories import KnownDirectories
 from gary.core.volumes.retained_data import RetainedData
 from gary.model import formats
 from gary.model.identity import DeploymentId, NodeId, Slot
+from gary.model.reasons import Reason
 from gary.runtime.base import Container, StartRequest
 from gary.spec import Mode, Service
 from gary.storage.base import AppendChanges, PutSnapshot
@@ -151,7 +152,7 @@ class Member:
     def fill(self) -> None:
         """Write dummy changes until the next epoch is due."""
         while self.document.replica.change_count < self.changes_per_epoch + len(self.present):
-            given = replace(self.keeps, reason=f"change {next(self._numbers)}")
+            given = replace(self.keeps, reason=Reason(f"change {next(self._numbers)}"))
             self.write(lambda draft, given=given: draft.promise(given))  # type: ignore[misc]
 
     @property

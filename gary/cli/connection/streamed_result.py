@@ -7,7 +7,6 @@ from typing import Any, TypeVar
 
 from gary.cli.exit_codes import NotConverged
 from gary.cli.terminal import print_json, print_stderr
-from gary.model.reasons import describe
 
 Item = TypeVar("Item", bound=Mapping[str, Any])
 Result = TypeVar("Result")
@@ -34,7 +33,7 @@ def final_result(
         if (found := as_result(item)) is not None:
             result = found
         elif "message" in item and not as_json:
-            print_stderr(describe(item["message"]))
+            print_stderr(item["message"])
     if result is None:
         raise NotConverged(f"the agent closed the connection before {awaited}")
     return result

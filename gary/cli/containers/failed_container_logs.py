@@ -11,7 +11,6 @@ from gary.cli.connection.client import Client
 from gary.cli.exit_codes import AgentUnreachable
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import is_one_off
-from gary.model.reasons import describe
 from gary.protocol import operations as ops
 from gary.text.printable import printable
 from gary.text.shell_commands import shell_command
@@ -37,7 +36,7 @@ def heading(failure: FailureRow, told: Iterable[str] = ()) -> str:
 
     The reason is left out if it is part of one that was already ``told``.
     """
-    reason = "" if any(failure["reason"] in each for each in told) else f": {describe(failure['reason'])}"
+    reason = "" if any(failure["reason"] in each for each in told) else f": {failure['reason']}"
     generation = f" (generation {failure['generation']})" if "generation" in failure else ""
     when = f" at {datetime.fromtimestamp(at):%Y-%m-%d %H:%M:%S}" if 0 < (at := failure["at"]) < 2**35 else ""
     verb = "ended" if is_one_off(failure["slot"]) else "failed"

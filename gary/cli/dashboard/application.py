@@ -26,7 +26,7 @@ from gary.cli.dashboard.spans import spans_by_slot
 from gary.cli.dashboard.timeline import timeline
 from gary.cli.drills.drill_output import drill_lines
 from gary.cli.networks.addresses_output import port_list
-from gary.cli.output.cells import local_time, reason_cell
+from gary.cli.output.cells import cell, local_time
 from gary.cli.replication.replication_output import promotion_advice
 from gary.cli.status.events_output import event_line
 from gary.cli.status.problems_output import causes_with_fixes, other_problem_lines
@@ -146,7 +146,7 @@ def _services(app: str, status: StatusReply) -> Node:
         healthy = f"{service['healthy']} of {wanted}"
         state = "stopped" if service["stopped"] else "healthy" if service["healthy"] >= wanted else _shortfall(status)
         progress = meter(service["updated"] / max(1, wanted), f"{service['updated']} of {wanted}")
-        phase = update and tag("span", " ", badge(update["state"]), tag("small", reason_cell(update["reason"])))
+        phase = update and tag("span", " ", badge(update["state"]), tag("small", cell(update["reason"])))
         labels = lines(f"{key}={value}" for key, value in service["labels"].items())
         image = service["image"] or service["runtime"]
         if service["is_claim"]:
@@ -169,7 +169,7 @@ def _replicas(app: str, status: StatusReply) -> Node:
     def row(slot: SlotRow) -> list[Node]:
         logs = link("Logs", "app", app, slot["slot"], data_scroll="Logs", aria_label=f"Logs of {slot['slot']}")
         state = badge(_shortfall(status), "unassigned") if slot["state"] == "unassigned" else badge(slot["state"])
-        generation, reason = str(slot["generation"] or ""), reason_cell(slot["reason"])
+        generation, reason = str(slot["generation"] or ""), cell(slot["reason"])
         return [slot["slot"], state, slot["node_name"], generation, str(slot["restarts"]), reason, logs]
 
     slots = sorted(displayed_slots(status), key=lambda slot: slot["state"] in ("healthy", "completed"))

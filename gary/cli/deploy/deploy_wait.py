@@ -19,7 +19,7 @@ from gary.cli.deploy.progress_output import progress_page, service_summaries
 from gary.cli.exit_codes import TRANSIENT_ERRORS, AgentUnreachable, JobFailed, NotConverged
 from gary.cli.networks.addresses_output import holder_lines
 from gary.cli.networks.network_output import network_warnings
-from gary.cli.output.cells import reason_cell
+from gary.cli.output.cells import cell
 from gary.cli.replication.replication_output import restore_advice
 from gary.cli.status.problems_output import causes_with_fixes
 from gary.cli.status.replica_table import REASON_LENGTH_MAX, problem_lines, slot_line
@@ -180,7 +180,7 @@ class ProgressLines:
             is_being_placed = state == "unkept" and not slot["reason"]  # Every new replica begins like that.
             if row not in (previous if state == "healthy" else self._shown) and not is_being_placed:
                 self._shown.add(row)
-                reason = reason_cell(slot["reason"])
+                reason = cell(slot["reason"])
                 is_repeated = len(reason) > REASON_LENGTH_MAX and reason in self._reasons
                 self._reasons.add(reason)
                 print_stderr(slot_line({**slot, "reason": "as above"} if is_repeated else slot))

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from gary.model.reasons import describe
 from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
@@ -15,7 +14,7 @@ if TYPE_CHECKING:
 def lines(status: StatusReply) -> list[str]:
     """Return a line for each service's rolling update, with its state and the reason, and one about mixed versions."""
     updates = [
-        f"{update['service']} {update['state']}" + (f": {describe(update['reason'])}" if update["reason"] else "")
+        f"{update['service']} {update['state']}" + (f": {update['reason']}" if update["reason"] else "")
         for update in status["updates"]
     ]
     services: dict[int, list[str]] = {}

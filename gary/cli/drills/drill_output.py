@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from gary.cli.backups.backup_output import age
 from gary.cli.containers.failed_container_logs import plain
-from gary.cli.output.cells import cell, reason_cell
+from gary.cli.output.cells import cell
 from gary.cli.output.sizes import format_size
 from gary.cli.output.tables import TextTable
 from gary.cli.terminal import print_stdout, show
@@ -48,7 +48,7 @@ def print_report(report: DrillReply) -> None:
             shell_command("gary remove {}", instance),
         ]
         _print_list(f"{instance} is kept:", commands)
-    _print_list(f"{name}: the drill FAILED", list(map(reason_cell, report["failures"])))
+    _print_list(f"{name}: the drill FAILED", list(map(cell, report["failures"])))
     if report["passed"]:
         print_stdout("", f"{name}: the drill passed")
 
@@ -95,4 +95,4 @@ def _last_drill(row: DrillRow) -> str:
     head, when = f"from a {row['source']}", f"{age(row['age_s'])} on {row['node_name']}"
     if row["passed"]:
         return f"{head}: passed {when}{'' if row['checks'] else ', without --check'}"
-    return f"{head}: FAILED {when}: {reason_cell(row['failure'])}"
+    return f"{head}: FAILED {when}: {cell(row['failure'])}"

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from rich.console import RenderableType
 
-from gary.cli.output.cells import reason_cell
+from gary.cli.output.cells import cell
 from gary.cli.output.tables import TextTable
 
 if TYPE_CHECKING:
@@ -46,4 +46,4 @@ def under_replicated(answer: StatusReply) -> list[ContentRow]:
 
 def replication_line(image: ContentRow) -> str:
     copies = f"{len(image['held_by'])} of {image['wanted']} copies"
-    return f"{image['name']}: {copies}: {reason_cell(image['reason']) or 'copying to more nodes'}"
+    return f"{image['name']}: {copies}: {cell(image['reason']) or 'copying to more nodes'}"

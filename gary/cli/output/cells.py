@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, TypedDict, TypeVar
 
 from gary.cli.terminal import displayed
 from gary.model.identity import index_of, is_node_id, slot_order
-from gary.model.reasons import describe
 from gary.text.printable import printable
 
 if TYPE_CHECKING:
@@ -33,11 +32,6 @@ def cell(value: str | float | None) -> str:
     if value is None:
         return ""
     return f"{value:g}" if isinstance(value, float) else printable(str(value))
-
-
-def reason_cell(value: str | None) -> str:
-    """Convert a reason or an event message to the text of a cell, rewording the fixed sentences that agents store."""
-    return describe(cell(value))
 
 
 def ratio(part: float, total: float) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from gary.cli.output.cells import local_time, reason_cell, short_id
+from gary.cli.output.cells import cell, local_time, short_id
 
 if TYPE_CHECKING:
     from gary.protocol.replies.common import Gap
@@ -17,4 +17,4 @@ def event_line(item: EventRow | Gap) -> str:
         return f"({item['lost']} events were dropped in transit)"
     subject = "/".join(filter(None, (item["deployment"], item["slot"])))
     fields = [local_time(item["at"]), item["node_name"] or short_id(item["node"]), item["kind"], subject]
-    return "  ".join(filter(None, fields)) + f": {reason_cell(item['message'])}"
+    return "  ".join(filter(None, fields)) + f": {cell(item['message'])}"

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from rich.console import RenderableType
 
-from gary.cli.output.cells import in_slot_order, reason_cell
+from gary.cli.output.cells import cell, in_slot_order
 from gary.cli.output.styles import state_counts, styled_state
 from gary.cli.output.tables import TextTable
 
@@ -28,7 +28,7 @@ def promises_table(answer: PromisesReply) -> RenderableType:
     for row in rows:
         assessments = row["assessments"]
         promise = row["slot"], row["node_name"], styled_state(row["state"]), row["claim"]
-        reason = reason_cell(row["reason"])
+        reason = cell(row["reason"])
         table.add(*promise, *(styled_state(assessments.get(name, "")) for name in assessors), reason)
         narrow.add(*promise, state_counts(assessments.values()), reason)
     return table

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from gary.cli.output.cells import in_slot_order, reason_cell
+from gary.cli.output.cells import cell, in_slot_order
 from gary.cli.output.styles import DIM, styled_state
 from gary.cli.output.tables import TextTable
 from gary.core.commands.node_names import listed
@@ -136,7 +136,7 @@ def _displayed(slot: SlotRow) -> SlotRow:
         return {**slot, "state": "paused", "reason": ""}
     if slot["state"] == "failing" and slot["reason_code"] == ReasonCode.STOPPED_BY_HAND:
         return {**slot, "state": "stopped", "reason": ""}
-    reason = reason_cell(slot["reason"])
+    reason = cell(slot["reason"])
     state = "unassigned" if slot["state"] == "unkept" else slot["state"]
     if slot.get("job") in ("completed", "scheduled") and slot["reason_code"] == slot["job"]:
         reason = reason.partition("; ")[2]  # The first part only repeats the state. Engine errors may follow.
@@ -151,10 +151,10 @@ def _sort_key(slot: SlotRow) -> tuple[bool, bool]:
 
 def _explanation(reason: str, missing: MissingRow) -> str:
     """Combine a replica's reason with its entry in the status's ``missing`` list, without repeating any part."""
-    declined, detail = missing["declined"], reason_cell(missing["detail"])
+    declined, detail = missing["declined"], cell(missing["detail"])
     parts = [reason] if reason else []
     if declined:
-        counts = ", ".join(f"{reason_cell(cause)} ({count})" for cause, count in sorted(declined.items()))
+        counts = ", ".join(f"{cell(cause)} ({count})" for cause, count in sorted(declined.items()))
         parts.append(f"{sum(declined.values())} of {missing['asked']} nodes declined: {counts}")
     # The detail of a failing replica repeats its reason, whatever the wording, and may add advice.
     parts += [part for part in detail.split("; ") if part not in reason]

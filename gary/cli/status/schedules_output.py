@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from rich.console import RenderableType
 from rich.text import Text
 
-from gary.cli.output.cells import local_time, reason_cell
+from gary.cli.output.cells import cell, local_time
 from gary.cli.output.styles import BAD, PENDING, indented, styled_state
 from gary.cli.output.tables import TextTable
 from gary.text.shell_commands import shell_command
@@ -37,7 +37,7 @@ def schedule_parts(answer: StatusReply, *, with_runs: bool = True) -> list[Rende
             Text(result, _STYLES[result]) if result in _STYLES else styled_state(result),
             _duration(run["started_at"], run["ended_at"]),
             run["node_name"],
-            reason_cell(run["reason"]),
+            cell(run["reason"]),
         )
     return [
         "",
@@ -56,7 +56,7 @@ def _job_line(app: str, job: ScheduleRow) -> str:
         return f"{head}, no replicas"
     if not job["is_late"]:
         return f"{head}, next run {local_time(job['next_at'])}"
-    waiting = reason_cell(job["waiting"])
+    waiting = cell(job["waiting"])
     return f"{head}, due since {local_time(job['next_at'])}" + (f": {waiting}" if waiting else "")
 
 

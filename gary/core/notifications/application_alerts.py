@@ -20,7 +20,6 @@ from gary.core.replication.prediction import Obstacle, fate_of, recorded_group
 from gary.model.identity import DeploymentId, NodeId
 from gary.model.problem_codes import CERTIFICATE_CODES, ProblemCode
 from gary.model.promotion_hints import promotion_hint
-from gary.model.reasons import describe
 from gary.text.shell_commands import shell_command
 
 SECOND_INSTANCE_S = 5.0
@@ -64,9 +63,9 @@ def _of_group(here: NotifyingNode, deployment: Deployment, group: GroupHealth, p
         case ProblemCode.DATA_DAMAGED | ProblemCode.COPY_DAMAGED:
             yield alert(Kind.DAMAGED, problem.node, problem.title, f"Check that host's disk: {problem.cause}", 0.0)
         case ProblemCode.DATA_NOT_SERVED:
-            yield alert(Kind.UNSERVED, "", f"{name} is not running", describe(problem.cause))
+            yield alert(Kind.UNSERVED, "", f"{name} is not running", problem.cause)
         case ProblemCode.DATA_DISK_FULL:
-            yield alert(Kind.UNSERVED, "", f"the disk of {name} is full", f"On {host}, {describe(problem.cause)}")
+            yield alert(Kind.UNSERVED, "", f"the disk of {name} is full", f"On {host}, {problem.cause}")
         case ProblemCode.DATA_NOT_REPLICATED:
             yield alert(Kind.UNREPLICATED, problem.node, problem.title, f"On {host}: {problem.cause}")
         case ProblemCode.COPY_LATE if problem.node in here.cluster.alive:  # A host that is down has its own alert.

@@ -18,7 +18,7 @@ from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
 from gary.core.replication.group_interface import CheckedGroup
 from gary.model.identity import NodeId, Slot, service_of
-from gary.model.reasons import ReasonCode, code_of, describe
+from gary.model.reasons import ReasonCode
 
 WAITING_S = 120.0
 """How long a container may wait for its network, its lease or its files without an error. The host may only be busy."""
@@ -72,7 +72,7 @@ class StartFailures:
         if any(self._may_be_recovering(promise) or promise.reason_code.is_by_operator for promise in own):
             return ""
         causes = [(p.slot, self._cause(p, before)) for p in own if p.state is not PromiseState.HEALTHY]
-        return next((f"{slot} does not start: {describe(cause)}" for slot, cause in causes if cause), "")
+        return next((f"{slot} does not start: {cause}" for slot, cause in causes if cause), "")
 
     def _may_be_recovering(self, promise: Promise) -> bool:
         restarts = self._group.deployment.local_slots.restart_states.get(promise.slot, RestartState())
@@ -85,17 +85,18 @@ class StartFailures:
             return ""
         restarts = local_slots.restart_states.get(slot, RestartState())
         if restarts.failures or restarts.completed:
-            is_own_fault = code_of(restarts.reason) in _PROGRAM_FAILURES and node == group.here.node
-            return "" if is_own_fault or promise.state is not PromiseState.FAILING else restarts.reason
+            is_own_fault = restarts.reason.code in _PROGRAM_FAILURES and node == group.here.node
+            return "" if is_own_fault or promise.state is not PromiseState.FAILING else restarts.reason.text
         is_fetching = promise.reason_code is ReasonCode.WAITING_FOR_CONTENT and promise.state is PromiseState.STARTING
         if is_fetching or not local_slots.have_stopped([slot]) or slot in local_slots.paused(group.state):
             return ""
         if awaited_before_start(group.state, group.deployment.view(), promise):
             return ""
         if promise.state is PromiseState.FAILING or (promise.yielding and not group.here.advertising.is_draining):
-            return promise.reason
+            return promise.reason.text
         since = self._waiting_since[slot] = waiting_since.get(slot, group.now)
-        return (promise.reason or "its network or its files are not ready") if group.is_due(since + WAITING_S) else ""
+        cause = promise.reason.text or "its network or its files are not ready"
+        return cause if group.is_due(since + WAITING_S) else ""
 
     def _version(self, promise: Promise) -> object:
         return self._group.state.versions.fingerprints.get((promise.generation, service_of(promise.slot)))

@@ -28,6 +28,12 @@ class FailureSummary(TypedDict):
     check_output: str
 
 
+class ReportedReason(TypedDict):
+    text: str
+    code: str
+    exit_code: int | None
+
+
 class ReplicaNetwork(TypedDict):
     name: str
     address: str
@@ -57,16 +63,18 @@ class ReportReply(TypedDict, total=False):
     """A malformed report counts as an empty one.
 
     ``restarts``, ``reasons``, ``restoring`` and ``declined`` are by slot, and ``assessments`` by ``NODE/SLOT``.
-    ``declined`` counts nodes by their reason. ``sizes`` has the bytes of each volume.
+    ``declined`` counts nodes by their reason. ``sizes`` has the bytes of each volume. ``trouble``: why the node cannot
+    write the document. ``engines_down``: the runtimes that the deployment uses, and that do not respond.
     """
 
     containers: list[ReportedContainer]
     restarts: dict[str, int]
-    reasons: dict[str, str]
+    reasons: dict[str, ReportedReason]
     assessments: dict[str, str]
     declined: dict[str, dict[str, int]]
     address: str
     trouble: str
+    engines_down: list[str]
     sizes: dict[str, int]
     restoring: dict[str, str]
     one_offs: list[str]

@@ -10,7 +10,6 @@ from typer.testing import CliRunner, Result
 
 from gary.cli.app import app
 from gary.model.identity import pseudonym
-from gary.model.reasons import code_of
 from tests.gary.agent_double import CLUSTER, AgentDouble
 
 SHOP = pseudonym("shop", CLUSTER)
@@ -30,7 +29,7 @@ def a_slot(slot: str, state: str, node: str = "a", **more: object) -> dict[str, 
         {"slot": slot, "service": slot.split("/")[0], "state": state}
         | placement
         | {"generation": 1, "current": True, "reason": "", "restarts": 0, "container": None, "ports": []}
-        | {"reason_code": code_of(str(more.get("reason", ""))).value}
+        | {"reason_code": "other" if more.get("reason") else "none"}
         | more
     )
 

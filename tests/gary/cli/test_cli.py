@@ -207,7 +207,7 @@ def test_nodes_shows_why_a_node_may_decline_in_a_terminal_of_80_columns() -> Non
 def test_promises_summarize_the_assessments_in_a_narrow_terminal() -> None:
     assessments = {"node-1": "kept", "node-2": "kept", "node-3": "not kept", "node-4": "unknown"}
     promise = {"slot": "worker/1", "node_name": "node-1", "state": "failing", "claim": "1", "assessments": assessments}
-    answer = {"promises": [promise | {"reason": "the container ended with code 3"}]}
+    answer = {"promises": [promise | {"reason": "the container exited with code 3"}]}
     assert _rendered_lines(promises_table(answer), 80) == [
         "SLOT       PROMISED BY   STATE     CLAIM   MEMBERS SAY         REASON",
         "────────────────────────────────────────────────────────────────────────────────",
@@ -647,13 +647,13 @@ def test_a_convergence_failure_lists_every_reason() -> None:
 
 
 def test_a_job_that_waits_for_its_schedule_is_not_a_problem() -> None:
-    waiting = {**a_slot("report/1", "healthy", reason="scheduled"), "job": "scheduled"}
+    waiting = {**a_slot("report/1", "healthy", reason="scheduled", reason_code="scheduled"), "job": "scheduled"}
     assert problem_lines(a_status("whole", waiting)) == []
     assert displayed_slots(a_status("whole", waiting))[0]["reason"] == ""
 
 
 def test_a_reason_reported_by_both_the_slot_and_the_placement_is_printed_once() -> None:
-    reason = "the container ended with code 3"
+    reason = "the container exited with code 3"
     missing = {"slot": "web/1", "asked": 0, "declined": {}, "detail": reason}
     assert problem_lines(a_status("degraded", a_slot("web/1", "failing", reason=reason), missing=[missing])) == [
         "web/1 failing on node-a: the container exited with code 3"

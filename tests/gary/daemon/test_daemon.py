@@ -128,7 +128,7 @@ async def test_a_process_can_be_updated_to_a_port_it_holds_but_not_to_one_that_a
             first = await slot_after(started, web(), lambda slot: slot["state"] == "healthy")
             kept = await slot_after(started, web(own_port, foreign_port), lambda slot: slot["reason"])
             assert kept["container"] == first["container"]
-            assert kept["reason"] == f"it runs on, not updated: host port {foreign_port}/tcp is already in use"
+            assert kept["reason"] == f"still running the old version: host port {foreign_port}/tcp is already in use"
             await slot_after(started, web(own_port), lambda slot: slot["current"] and slot["state"] == "healthy")
 
 

@@ -1,4 +1,4 @@
-"""Reason codes, and the strings that released agents and CLIs compare."""
+"""Decisions use the fields of a reason, whatever its text says."""
 
 from __future__ import annotations
 
@@ -7,81 +7,44 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.cli.deploy.deploy_wait import STALL_TIMEOUT_S, DeployWatch, Progress
-from gary.model import frozen_text, reasons
-from gary.model.reasons import ReasonCode
-from gary.runtime.errors import RegistryTrouble
-from gossip import transport
+from gary.cli.status.replica_table import slot_line
+from gary.core.deployments.documents.fact_values import pack, unpack
+from gary.model import reasons
+from gary.model.reasons import Reason, ReasonCode, decode_reason, encode_reason
 from tests.gary.cli.support import a_slot, a_status
 
-
-def test_the_strings_that_released_versions_compare_never_change():
-    assert {name: value for name, value in vars(frozen_text).items() if name.isupper()} == {
-        "STARTED": "it runs, and is not healthy yet",
-        "UNHEALTHY": "its health check fails",
-        "PAUSED": "the container is paused",
-        "COMPLETED": "completed",
-        "EXITED": "the container ended with ",
-        "NOT_UPDATED": "it runs on, not updated: ",
-        "WAITING": "it waits for ",
-        "UPDATE_WAITING": "before its update it waits for ",
-        "CONTENT_KINDS": ("the image", "the path", "the secret", "the config"),
-        "ENGINE_DOWN": "its {runtime} engine does not answer",
-        "HEALTH_CHECK_FAILED": "its health check failed",
-    }
+_FIELDS = st.text(), st.sampled_from(ReasonCode), st.none() | st.integers(0, 255), st.text(), *[st.booleans()] * 2
+_VALUES = st.none() | st.booleans() | st.integers() | st.text() | st.lists(st.integers())
 
 
-def test_the_strings_that_transports_and_runtimes_report_never_change():
-    assert (transport.NOT_TRUSTED, transport.HUNG_UP, transport.REFUSED) == (
-        "not trusted",
-        "it hung up",
-        "connection refused",
-    )
-    assert [trouble.value for trouble in RegistryTrouble] == [
-        "the registry is out of reach",
-        "the registry refuses access",
-        "the registry has no such image",
-        "the registry has no image for this platform",
-    ]
+@given(st.builds(Reason, *_FIELDS))
+def test_a_reason_survives_its_encoding(reason):
+    assert decode_reason(unpack(pack(encode_reason(reason)))) == reason
 
 
-@pytest.mark.parametrize(
-    ("reason", "code", "displayed"),
-    [
-        ("", ReasonCode.NONE, ""),
-        ("the service was stopped", ReasonCode.STOPPED, "the service was stopped"),
-        (frozen_text.STARTED, ReasonCode.STARTED, "running, not healthy yet"),
-        (reasons.exited(3, "out of memory"), ReasonCode.EXITED, "the container exited with code 3: out of memory"),
-        (reasons.waiting_for("db/1 to start"), ReasonCode.WAITING_FOR_SLOT, "waiting for db/1 to start"),
-        (
-            reasons.update_waiting(reasons.waiting_for("db/1 to start")),
-            ReasonCode.WAITING_FOR_SLOT,
-            "the update is waiting for db/1 to start",
-        ),
-        (reasons.waiting_for("the image a/b"), ReasonCode.WAITING_FOR_CONTENT, "waiting for the image a/b"),
-        (reasons.waiting_for("an address"), ReasonCode.OTHER, "waiting for an address"),
-        (
-            reasons.not_updated(frozen_text.UNHEALTHY),
-            ReasonCode.NOT_UPDATED,
-            "still running the old version: the health check failed",
-        ),
-    ],
-)
-def test_a_stored_reason_has_a_code_and_a_wording_for_display(reason, code, displayed):
-    assert (reasons.code_of(reason), reasons.describe(reason)) == (code, displayed)
+@given(st.dictionaries(st.sampled_from([*Reason.__slots__, "later"]), _VALUES))
+def test_any_map_decodes_to_a_reason_that_can_be_stored_again(fields):
+    reason = decode_reason(fields)
+    assert decode_reason(encode_reason(reason)) == reason
 
 
-@given(st.none() | st.integers(0, 255), st.text() | st.sampled_from([frozen_text.PAUSED, "it waits for db/1"]))
-def test_the_detail_of_a_reason_changes_neither_its_code_nor_its_exit_code(exit_code, detail):
-    reason = reasons.exited(exit_code, detail)
-    assert (reasons.code_of(reason), reasons.exit_code_of(reason)) == (ReasonCode.EXITED, exit_code)
-    assert reasons.code_of(reasons.not_updated(detail)) is ReasonCode.NOT_UPDATED
+def test_a_code_of_a_later_release_is_other():
+    assert decode_reason({"text": "it hibernates", "code": "hibernating"}) == Reason("it hibernates")
+
+
+def test_a_text_that_looks_like_another_reason_has_none_of_its_meaning():
+    assert decode_reason(encode_reason(Reason(reasons.COMPLETED.text))).code is ReasonCode.OTHER
+
+
+def test_a_shortened_reason_keeps_its_fields():
+    assert reasons.no_subnet("back").shortened(5) == Reason("no su", full_network="back")
 
 
 @pytest.mark.parametrize(
     ("fields", "progress"),
     [
         ({"reason": "any wording", "reason_code": "waiting_for_content"}, Progress.GOING_ON),
-        ({"reason": "exec: it waits for the image", "reason_code": "other"}, Progress.STUCK),
+        ({"reason": "waiting for the image", "reason_code": "other"}, Progress.STUCK),
     ],
 )
 def test_deploy_keeps_waiting_by_the_reason_code(fields, progress):
@@ -92,4 +55,10 @@ def test_deploy_keeps_waiting_by_the_reason_code(fields, progress):
 
 
 def test_the_delay_of_an_update_may_be_a_whole_sentence() -> None:
-    assert reasons.update_waiting("its data is elsewhere") == "the update is delayed: its data is elsewhere"
+    delay = reasons.update_waiting(Reason("its data is elsewhere"))
+    assert delay == Reason("the update is delayed: its data is elsewhere")
+
+
+def test_a_completed_job_does_not_repeat_its_state_as_its_reason() -> None:
+    slot = a_slot("job/1", "healthy", job="completed", reason=reasons.COMPLETED.text, reason_code="completed")
+    assert slot_line(slot) == "job/1 completed on node-a"

@@ -98,7 +98,7 @@ def _describe(state: State) -> dict[str, Any]:
         "superseded": sorted(map(str, state.superseded)),
         "removed": sorted(state.removed),
         "members": {node: membership.role for node, membership in state.members.items()},
-        "promises": {f"{p.node}/{p.slot}": [p.state, str(p.generation), p.reason] for p in state.promises},
+        "promises": {f"{p.node}/{p.slot}": [p.state, str(p.generation), str(p.reason)] for p in state.promises},
         "verdicts": sorted(f"{generation}/{node}/{slot}" for generation, node, slot in state.verdicts),
         "operators": {f"{instance}/{key.hex()}": grant.is_granted for (instance, key), grant in state.grants.items()},
         "malformed": state.malformed,

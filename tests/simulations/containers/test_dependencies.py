@@ -67,7 +67,7 @@ def test_each_service_starts_when_its_dependencies_meet_their_conditions(cluster
     assert sorted(cluster.running()) == ["db/1", "exporter/1"]
     cluster.run(10.0)
     assert sorted(cluster.running()) == ["db/1", "exporter/1", "migrate/1"]
-    assert web(cluster) == ("starting", True, "it waits for migrate/1 to complete")
+    assert web(cluster) == ("starting", True, "waiting for migrate/1 to complete")
     cluster.run(12.0)
     assert sorted(cluster.running()) == ["db/1", "exporter/1", "web/1"]
     assert is_whole(cluster, cluster.hosts[0])
@@ -78,7 +78,7 @@ def test_the_old_version_keeps_running_until_a_migration_succeeds(cluster: Clust
     cluster.run(30.0)
     deploy(cluster, MIGRATE="bad", WEB="2")
     cluster.run(60.0)
-    waiting = "before its update it waits for migrate/1"
+    waiting = "the update is waiting for migrate/1"
     assert web(cluster) == ("healthy", False, f"{waiting}, which is failing")
     assert deploy_progress(cluster) is Progress.JOB_FAILED
     assert growth(cluster, 70.0) == []

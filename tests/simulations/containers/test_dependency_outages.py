@@ -75,7 +75,7 @@ def test_the_wait_after_a_boot_is_bounded(recovery_s):
     it.cluster.kill(host := it.host("db"))
     it.cluster.start(host)
     it.cluster.run(min(recovery_s, WAIT_S) - 1)
-    assert (it.starts, it.slot("web")["reason"]) == (["db"], "it waits for db/1 to be healthy")
+    assert (it.starts, it.slot("web")["reason"]) == (["db"], "waiting for db/1 to be healthy")
     it.cluster.run(5.0)
     assert it.starts == ["db", "web"]
 

@@ -109,7 +109,7 @@ def test_output_is_readable_through_any_node_and_stored_only_on_its_host_until_t
     cluster.run(10.0)
     for shop.at in cluster.hosts:
         (item,) = shop.previous()
-        assert (item["node_name"], item["reason"]) == (runner.name, "the container ended with code 3")
+        assert (item["node_name"], item["reason"]) == (runner.name, "the container exited with code 3")
         assert texts(item) == ["starting", OUTPUT]
         assert [texts(failure) for failure in shop.previous(service="web", index="1", tail=1)] == [[OUTPUT]]
         assert shop.previous(service="db") == shop.previous(service="web", index="2") == []

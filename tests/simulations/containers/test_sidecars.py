@@ -82,7 +82,7 @@ def test_status_names_the_replica_that_a_sidecar_waits_for() -> None:
     cluster.deploy(cluster.hosts[0], Spec("shop", (APP, replace(VPN, constraints=nowhere))))
     cluster.run(10.0)
     assert cluster.running() == {}
-    assert "it waits for vpn/1 to run on this host" in repr(cluster.answer(cluster.hosts[0], "status", {"app": "shop"}))
+    assert "waiting for vpn/1 to run on this host" in repr(cluster.answer(cluster.hosts[0], "status", {"app": "shop"}))
 
 
 @pytest.mark.parametrize("event", ["crash", "reboot"])

@@ -9,7 +9,6 @@ import pytest
 
 from gary.cli.deploy.deploy_wait import DeployWatch, Progress
 from gary.cli.deploy.progress_output import service_summaries
-from gary.model.frozen_text import EXITED
 from gary.runtime.memory import Behaviour
 from gary.spec import Dependency, Order, RestartCondition, RestartPolicy, Service, Update
 from tests.simulations.deploy.test_update_config import START_FIRST_UPDATE, Shop, orders, shop_of, web
@@ -35,7 +34,9 @@ class Releases(Shop):
         watch = DeployWatch(self.status()["generation"], 300.0, clock.now)
         while True:
             status = self.status()
-            assert not any(row["reason"].startswith(EXITED) for row in status["slots"] if row["state"] == "healthy")
+            assert not any(
+                row["reason"].startswith("the container exited") for row in status["slots"] if row["state"] == "healthy"
+            )
             if all(row["state"] == "starting" for row in status["slots"]):
                 assert all(": 0 of " in line for line in service_summaries(status))
             if (progress := watch.judge(status, clock.now)) is not Progress.GOING_ON:

@@ -9,7 +9,6 @@ import pytest
 from gary.core.access.trust.keys import KeyPair
 from gary.core.host.host_policy import ALL, Policy
 from gary.model.errors import CommandError, ErrorCode
-from gary.model.reasons import describe
 from gary.protocol import operations as ops
 from gary.runtime.base import ContainerState
 from gary.runtime.memory import Behaviour
@@ -438,7 +437,7 @@ def test_a_one_off_container_waits_for_the_end_of_a_take_over():
 
     cluster.run(10.0)
     assert status()["stage"] == "preparing"
-    assert "waiting for the take-over from Docker Compose" in describe(status()["reason"])
+    assert "waiting for the take-over from Docker Compose" in status()["reason"]
     project.compose.stop_error = ""
     assert cluster.run_until(lambda: status()["stage"] == "created", 60.0)
     assert project.under_compose == []

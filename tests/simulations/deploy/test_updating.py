@@ -514,7 +514,7 @@ def test_an_update_stops_nothing_while_another_application_uses_the_resources_it
     assert cluster.started() == before
     slots = cluster.answer(cluster.hosts[2], "status", {"app": "shop"})["slots"]
     assert [slot["state"] for slot in slots] == ["healthy", "healthy"]
-    assert slots[0]["reason"] == f"it runs on, not updated: {why}"
+    assert slots[0]["reason"] == f"still running the old version: {why}"
     cluster.answer(cluster.hosts[0], "remove", {"app": "other"})
     assert cluster.run_until(lambda: is_whole(cluster, cluster.hosts[0]), 30.0)
     assert not before.keys() & cluster.started().keys()
@@ -565,4 +565,4 @@ def test_an_update_to_an_unavailable_runtime_stops_nothing_and_reports_why() -> 
     cluster.run(60.0)
     assert cluster.started() == before
     (slot,) = cluster.answer(cluster.hosts[0], "status", {"app": "shop"})["slots"]
-    assert slot["reason"] == "it runs on, not updated: the process runtime is not available"
+    assert slot["reason"] == "still running the old version: the process runtime is not available"

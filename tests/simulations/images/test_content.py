@@ -61,7 +61,7 @@ def reasons(cluster: Cluster) -> set[str]:
     deployments = (
         deployment for host in cluster.live() if host.agent for deployment in host.agent.deployments.values()
     )
-    return {promise.reason for deployment in deployments for promise in deployment.state.promises}
+    return {promise.reason.text for deployment in deployments for promise in deployment.state.promises}
 
 
 def seconds_until_it_runs(cluster: Cluster, spec: Spec) -> float:
@@ -137,7 +137,7 @@ def test_a_slot_waits_for_a_long_transfer_and_reports_it() -> None:
     cluster.deploy(cluster.hosts[0], built(cluster, ONE, constraints=on(cluster.hosts[0], equal=False)))
     cluster.run(10.0)
     assert not growth(cluster, 100.0)
-    assert reasons(cluster) == {"it waits for the image img"}
+    assert reasons(cluster) == {"waiting for the image img"}
     assert cluster.run_until(lambda: runs(cluster, 1), 30.0)
 
 
@@ -149,7 +149,7 @@ def test_the_old_container_runs_until_the_new_image_has_arrived(order: Order) ->
     cluster.transfer_service.bytes_per_s = 2e6
     cluster.deploy(cluster.hosts[0], built(cluster, TWO, **more))
     cluster.run(20.0)
-    assert (cluster.started(), reasons(cluster)) == (before, {"before its update it waits for the image img"})
+    assert (cluster.started(), reasons(cluster)) == (before, {"the update is waiting for the image img"})
     cluster.run(20.0)
     assert [cluster.hosts[1].content_store.runs[id] for id in cluster.started()] == [id_of(TWO)]
 

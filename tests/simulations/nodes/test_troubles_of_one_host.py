@@ -155,7 +155,7 @@ def test_a_short_engine_outage_restarts_no_container(seed: int) -> None:
     cluster.hosts[2].engine.go_down()
     cluster.run(15.0)
     status = cluster.answer(cluster.hosts[0], "status", {"app": "shop"})
-    assert "engine does not answer" in str(status)
+    assert "engine is not responding" in str(status)
     cluster.hosts[2].engine.come_up()
     cluster.run(15.0)
     assert cluster.started() == before
@@ -177,7 +177,7 @@ def test_a_hanging_engine_counts_as_down_after_the_timeout_and_no_container_rest
     assert host.agent.gauges()["engines_away"] == 0
     assert cluster.run_until(lambda: host.agent is not None and host.agent.gauges()["engines_away"] == 1, 60.0)
     cluster.run(15.0)
-    assert "engine does not answer" in str(cluster.answer(cluster.hosts[0], "status", {"app": "shop"}))
+    assert "engine is not responding" in str(cluster.answer(cluster.hosts[0], "status", {"app": "shop"}))
     cluster.driver.set_engine_hanging(host, hangs=False)
     cluster.run(15.0)
     assert host.agent.gauges()["engines_away"] == 0

@@ -120,7 +120,7 @@ def test_the_hint_ends_the_wait_for_a_holder_that_was_lost_after_a_removal(is_fo
         assert not other.agent.here.cluster.knows(lost_id)
 
     ((promise,),) = (deployment.state.promises for deployment in home.agent.deployments.values())
-    assert promise.reason.endswith(f"run: gary expel {lost_id[:8]}")  # A reinstalled host has the same name.
+    assert promise.reason.text.endswith(f"run: gary expel {lost_id[:8]}")  # A reinstalled host has the same name.
     cluster.answer(other, "expel", {"node": lost_id[:8]})
     assert world.until_served(20.0) is home
 

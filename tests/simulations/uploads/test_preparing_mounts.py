@@ -75,7 +75,7 @@ def test_the_old_container_keeps_its_files_until_the_new_ones_are_there(order: O
     deploy(cluster, TWO, update=Update(order=order))
     cluster.run(2.0)
     assert (cluster.started(), prepared(cluster)) == (before, [ONE.digest])
-    assert "it waits for the path site" in str(status(cluster))
+    assert "waiting for the path site" in str(status(cluster))
     store_blob(cluster, TWO)
     assert cluster.run_until(lambda: prepared(cluster) == [TWO.digest] and runs(cluster, 1), 60.0)
 

@@ -14,7 +14,6 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.promises import PromiseState
 from gary.core.tasks import TaskFailed
 from gary.model.identity import Slot, service_of
-from gary.model.reasons import describe
 from gary.protocol import operations as ops
 from gary.runtime.base import ContainerState, Health
 
@@ -55,13 +54,13 @@ async def wait_until_healthy(
         if is_starting or not troubled or here.backups.progress(instance.id):
             progress_at = now
         if trouble and now >= progress_at + FAILING_S:
-            raise TaskFailed("; ".join(f"{slot} is not healthy: {describe(why)}" for slot, why in trouble.items()))
+            raise TaskFailed("; ".join(f"{slot} is not healthy: {why}" for slot, why in trouble.items()))
         steps = here.backups.progress(instance.id) or {row["slot"]: row["reason"] or "starting" for row in waiting}
         show("; ".join(f"{slot}: {_shown(step)}" for slot, step in steps.items()) or "watching the containers")
 
 
 def _shown(step: str) -> str:
-    return "waiting for its data" if step == restores.RESTORING else describe(step)
+    return "waiting for its data" if step == restores.RESTORING else step
 
 
 async def _status(here: CommandedNode, instance: Deployment) -> DocumentStatus:

@@ -22,7 +22,6 @@ from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.status.problems import Problem, is_completed_and_unassigned, is_left_over
 from gary.model.identity import Slot, service_of
 from gary.model.problem_codes import ProblemCode
-from gary.model.reasons import exit_code_of
 
 _OF_CRASHES = ProblemCode.CRASH_LOOP, ProblemCode.REPLICA_FAILING
 
@@ -65,7 +64,7 @@ def is_deployed(state: State, view: ClusterView, degrading: Iterable[Problem]) -
     That is a long scheduled run, a replica that has exited in order to be restarted, and an inherited crash loop.
     """
     inherited = inherited_loops(state)
-    recycled = {each.slot for each in state.promises if each.is_restarting and exit_code_of(each.reason) == 0}
+    recycled = {each.slot for each in state.promises if each.is_restarting and each.reason.exit_code == 0}
     causes = (each for each in degrading if each.code != ProblemCode.RUN_OVERDUE)
     is_excused = all(each.code in _OF_CRASHES and each.item in inherited for each in causes)
     return is_excused and is_converged(state, view, inherited | recycled)

@@ -16,7 +16,7 @@ from gary.core.deployments.scheduling.assignment import SlotAssignment
 from gary.core.deployments.status.problems import is_completed_and_unassigned
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.model.identity import Slot, service_of
-from gary.model.reasons import ReasonCode, exit_code_of
+from gary.model.reasons import ReasonCode
 from gary.spec import Mode
 
 if TYPE_CHECKING:
@@ -75,5 +75,5 @@ def progress(state: State, assignment: SlotAssignment, jobs: set[str]) -> JobPro
         return {}
     return {
         "job": "failed" if state.exits.status_of(promise) else "failing",
-        "exit_code": exit_code_of(promise.reason),
+        "exit_code": promise.reason.exit_code,
     }

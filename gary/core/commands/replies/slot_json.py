@@ -17,9 +17,8 @@ from gary.core.deployments.status.problems import Naming, is_completed_and_unass
 from gary.core.deployments.volumes.data_mounts import uncopied_data
 from gary.core.deployments.volumes.data_places import data_nodes, tied_to_data
 from gary.core.deployments.volumes.home_nodes import slots_on_same_host
-from gary.model import frozen_text
 from gary.model.identity import NodeId, Slot, service_of
-from gary.model.reasons import ReasonCode, code_of, exit_code_of
+from gary.model.reasons import ReasonCode, decode_reason, plain
 from gary.runtime.base import ContainerState
 from gary.spec import Partition
 from gary.text.shell_commands import shell_command
@@ -99,16 +98,16 @@ def _slot_row(
 def _promise_row(state: State, promise: Promise, names: Naming, reports: Mapping[NodeId, ReportReply]) -> SlotRow:
     container = reported_container(promise.slot, promise.node, reports)
     node_report = reports.get(promise.node, {})
-    reason = promise.reason or node_report.get("reasons", {}).get(promise.slot, "")
-    reason = node_report.get("restoring", {}).get(promise.slot) or reason
+    reason = promise.reason or decode_reason(node_report.get("reasons", {}).get(promise.slot, {}))
+    reason = plain(node_report.get("restoring", {}).get(promise.slot, "")) or reason
     restarts = node_report.get("restarts", {}).get(promise.slot, 0)
     is_repeated = promise.state is PromiseState.FAILING or (restarts > 1 and not promise.is_restarting)
-    keeps_exiting = exit_code_of(reason) == 0 and is_repeated
-    shown, code = PromiseState.STARTING if promise.reason_code is ReasonCode.STARTED else promise.state, code_of(reason)
-    if shown is PromiseState.HEALTHY and code in (ReasonCode.EXITED, ReasonCode.UNHEALTHY):
-        reason = f"restarted after {reason}"
-    errors = (error for error in _node_errors(state, promise, node_report) if error not in reason)
-    reasons = (reason, job_json.hint(state, promise) if keeps_exiting else "", *errors)
+    keeps_exiting = reason.exit_code == 0 and is_repeated
+    shown, text = PromiseState.STARTING if promise.is_slow_to_start else promise.state, reason.text
+    if shown is PromiseState.HEALTHY and reason.code in (ReasonCode.EXITED, ReasonCode.UNHEALTHY):
+        text = f"restarted after {text}"
+    errors = (error for error in node_errors(node_report, state.versions.promised(promise)) if error not in text)
+    reasons = (text, job_json.hint(state, promise) if keeps_exiting else "", *errors)
     return {
         "slot": promise.slot,
         "service": service_of(promise.slot),
@@ -118,7 +117,7 @@ def _promise_row(state: State, promise: Promise, names: Naming, reports: Mapping
         "generation": state.number(promise.generation),
         "current": state.versions.is_current(promise),
         "reason": "; ".join(reason for reason in reasons if reason),
-        "reason_code": code.value,
+        "reason_code": reason.code.value,
         "restarts": restarts,
         "paused": promise.reason_code is ReasonCode.PAUSED,
         "container": container["id"] if container else None,
@@ -126,19 +125,11 @@ def _promise_row(state: State, promise: Promise, names: Naming, reports: Mapping
     }
 
 
-def _node_errors(state: State, promise: Promise, report: ReportReply) -> list[str]:
-    """Return the node's reported errors that affect this replica. A Docker outage does not affect a plain process."""
-    service = state.versions.promised(promise)
+def node_errors(report: ReportReply, service: specs.Service | None = None) -> list[str]:
+    """Return the errors in a node's report, or those that affect ``service``. A plain process does not need Docker."""
     is_process = service is not None and service.runtime is specs.RuntimeName.PROCESS
-    return [
-        error
-        for error in report.get("trouble", "").split("; ")
-        if not (is_process and error == engine_down_message("docker"))
-    ]
-
-
-def engine_down_message(runtime: str) -> str:
-    return frozen_text.ENGINE_DOWN.format(runtime=runtime)
+    down = (name for name in report.get("engines_down", ()) if not (is_process and name == specs.RuntimeName.DOCKER))
+    return [*filter(None, [report.get("trouble", "")]), *(f"the {name} engine is not responding" for name in down)]
 
 
 def reported_container(slot: Slot, node: NodeId, reports: Mapping[NodeId, ReportReply]) -> ReportedContainer | None:
@@ -184,7 +175,7 @@ def missing(
         elif assignment.holder is not None and assignment.holder.reason_code is ReasonCode.STOPPED_BY_HAND:
             detail = f"{assignment.holder.reason}; {start_advice(state, slot)}"
         elif assignment.holder is not None:
-            detail = assignment.holder.reason or "the replica is failing"
+            detail = assignment.holder.reason.text or "the replica is failing"
             if (
                 assignment.places
                 and data_nodes(state, (slot,))

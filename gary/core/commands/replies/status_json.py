@@ -13,7 +13,7 @@ from gary import spec as specs
 from gary.core.commands.replies import job_json, update_json
 from gary.core.commands.replies.address_json import address_rows
 from gary.core.commands.replies.shared_resource_json import network
-from gary.core.commands.replies.slot_json import limit_unassigned, missing, slot_rows
+from gary.core.commands.replies.slot_json import limit_unassigned, missing, node_errors, slot_rows
 from gary.core.deployments.documents.members import MemberRole
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.releases import PIN, mixed_versions
@@ -132,7 +132,7 @@ def status(
                 "node": node,
                 "role": _role(state, node),
                 "status": "alive" if node in view.alive else "left" if node in view.left else "down",
-                "trouble": reports.get(node, {}).get("trouble", ""),
+                "trouble": "; ".join(node_errors(reports.get(node, {}))),
             }
             for node in sorted(state.holders, key=lambda node: (names(node), node))
         ],

@@ -32,7 +32,7 @@ def promises(
                 "state": promise.state.value,
                 "generation": state.number(promise.generation),
                 "claim": str(promise.claim.lamport),
-                "reason": promise.reason,
+                "reason": promise.reason.text,
                 "reason_code": promise.reason_code.value,
                 "assessments": {
                     names(member): reports.get(member, {})

@@ -13,11 +13,11 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.assignment import is_believed_healthy
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.model.identity import Slot
-from gary.model.reasons import ReasonCode, code_of
+from gary.model.reasons import Reason, ReasonCode
 from gary.runtime.base import Container
 
 if TYPE_CHECKING:
-    from gary.protocol.replies.reports import ReportReply
+    from gary.protocol.replies.reports import ReportedReason, ReportReply
 
 
 KEPT, NOT_KEPT, UNKNOWN = "kept", "not kept", "unknown"
@@ -63,7 +63,9 @@ def report(
         "restarts": {
             slot: restart_state.restarts for slot, restart_state in restart_states.items() if restart_state.restarts
         },
-        "reasons": {slot: each.reason for slot, each in restart_states.items() if each.reason and not _is_past(each)},
+        "reasons": {
+            slot: reported(each.reason) for slot, each in restart_states.items() if each.reason and not _is_past(each)
+        },
         "assessments": {
             f"{promise.node}/{promise.slot}": assessment(promise, view)
             for promise in state.promises
@@ -76,7 +78,11 @@ def report(
     }
 
 
+def reported(reason: Reason) -> ReportedReason:
+    return {"text": reason.text, "code": reason.code.value, "exit_code": reason.exit_code}
+
+
 def _is_past(restart_state: RestartState) -> bool:
     """Whether the last failure was that of a start, and the container runs now."""
-    has_ended_a_run = code_of(restart_state.reason) in (ReasonCode.EXITED, ReasonCode.UNHEALTHY)
+    has_ended_a_run = restart_state.reason.code in (ReasonCode.EXITED, ReasonCode.UNHEALTHY)
     return bool(restart_state.running) and not (has_ended_a_run or restart_state.is_timed_out)

@@ -24,7 +24,6 @@ from gary.core.deployments.scheduling.assignment import current_slots
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.status.problems import Naming
 from gary.model.identity import Slot, service_of
-from gary.model.reasons import exit_code_of
 from gary.spec import Service
 from gary.spec.schedules import next_time_s
 
@@ -100,6 +99,6 @@ def _run_row(state: State, view: ClusterView, names: Naming, slot: Slot, run: Ru
         "started_at": run.started_s if has_started else None,
         "ended_at": run.ended_s if has_started and run.ended_s else None,
         "result": result.value,
-        "exit_code": 0 if result is RunResult.SUCCEEDED else exit_code_of(run.reason),
+        "exit_code": 0 if result is RunResult.SUCCEEDED else run.exit_code,
         "reason": run.reason if result is run.result else "the host is down",
     }

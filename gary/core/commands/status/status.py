@@ -22,7 +22,7 @@ from gary.core.commands.replies.backup_json import backup_status
 from gary.core.commands.replies.drill_json import drill_status
 from gary.core.commands.replies.loss_json import unanswered
 from gary.core.commands.replies.replica_addresses import all_replicas, local_replicas
-from gary.core.commands.replies.slot_json import engine_down_message, limit_unassigned
+from gary.core.commands.replies.slot_json import limit_unassigned
 from gary.core.commands.replies.status_reports import ask_reports
 from gary.core.commands.status import promises_json, report_json, summary_json
 from gary.core.commands.status.content_json import copies, own_content
@@ -34,6 +34,7 @@ from gary.core.deployments.scheduling.assignment import current_assignments, liv
 from gary.core.deployments.volumes.data_places import data_on
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId, is_one_off, service_of
+from gary.model.reasons import Reason
 
 if TYPE_CHECKING:
     from gary.protocol.replies.reports import ReportReply
@@ -157,9 +158,8 @@ async def report(here: CommandedNode, command: Command, deployment: Deployment) 
     state, view = deployment.state, deployment.view()
     situation = current_assignments(state, view)
     declined = deployment.recruitment.missing_report(limit_unassigned(situation) if command["brief"] else situation)
-    trouble = [f"cannot write to disk: {deployment.sync.failure}"] if deployment.sync.failure else []
+    trouble = f"cannot write to disk: {deployment.sync.failure}" if deployment.sync.failure else ""
     used = {here.engines.runtime_for(service) for service in state.services.values()}
-    trouble += [engine_down_message(runtime) for runtime in here.engines.away() if runtime in used]
     address = here.swim.address.rpartition(":")[0]
     present = (*here.engines.containers(deployment.id), *here.engines.living(deployment.id))
     is_at_rest = deployment.local_slots.kept.is_at_rest
@@ -171,10 +171,13 @@ async def report(here: CommandedNode, command: Command, deployment: Deployment) 
         deployment.local_slots.restart_states,
         declined,
         address,
-        "; ".join(trouble),
+        trouble,
         sizes=sizes_of(deployment, here.node, sizes),
     )
-    report["reasons"] |= here.supply.progress(deployment.id)
+    for slot, text in here.supply.progress(deployment.id).items():
+        report["reasons"][slot] = report_json.reported(Reason(text))
+    if engines_down := [runtime for runtime in here.engines.away() if runtime in used]:
+        report["engines_down"] = engines_down
     if restoring := here.backups.progress(deployment.id):
         report["restoring"] = restoring
     if one_offs := sorted(service_of(c.labels.slot) for c in present if is_one_off(c.labels.slot)):

@@ -24,7 +24,6 @@ from gary.core.volumes.moves.target_choice import reason_for_no_target
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId, Slot, rendezvous
 from gary.model.problem_codes import ProblemCode
-from gary.model.reasons import describe
 from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
@@ -49,7 +48,7 @@ async def move_stateless(
         await save(here, command, deployment, draft)
     elif failing := next((each for each in live if each.node == to and each.state is PromiseState.FAILING), None):
         back = shell_command("; to undo the move, run: gary move {}/{} --to {}", state.name, slot, names(source))
-        message = f"{failing.slot} is failing on {names(to)}: {describe(failing.reason)}"
+        message = f"{failing.slot} is failing on {names(to)}: {failing.reason}"
         raise CommandError(ErrorCode.CONFLICT, message, "see 'gary status'" + back * (source != to))
     if live and all(each.node == to and each.state is PromiseState.HEALTHY for each in live):
         return {"step": "unchanged", "slots": slots, "from": names(to), "to": names(to)}

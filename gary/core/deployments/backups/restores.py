@@ -27,6 +27,7 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.jobs.job_dependencies import dependencies_through_jobs
 from gary.core.deployments.replication.replicated_groups import group_with, is_replicating
 from gary.model.identity import NodeId, Slot, service_of, slot_order
+from gary.model.reasons import Reason
 from gary.spec import BackupPart, PartKind, Restore
 
 RESTORING = "stopped until its data is restored from a backup"
@@ -167,4 +168,4 @@ def while_restoring(state: State, promise: Promise) -> Promise:
         return promise
     failure = dict(record_of(state, promise.node).failed).get(promise.slot)
     reason = LOADING if failure is None else f"cannot load its dump: {failure}"
-    return replace(promise, state=PromiseState.STARTING, once_healthy=False, reason=reason)
+    return replace(promise, state=PromiseState.STARTING, once_healthy=False, reason=Reason(reason))

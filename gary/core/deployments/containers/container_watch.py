@@ -32,6 +32,7 @@ from gary.core.deployments.updates.choose_settings import is_job, restart_policy
 from gary.core.deployments.updates.update_verdict import without_early_finish
 from gary.core.deployments.volumes.home_nodes import works_with_data
 from gary.model.identity import DeploymentId, Slot, service_of
+from gary.model.reasons import Reason, ReasonCode
 from gary.runtime.base import Container, ContainerState
 from gary.spec import RestartCondition
 
@@ -92,7 +93,7 @@ class ContainerWatch:
             if seen != restart_state:
                 if container is not None and self._has_crashed(state, promise, known, seen, container):
                     self._slots.crashes.count(
-                        state, promise.slot, container.labels.fingerprint, known, seen.reason, now
+                        state, promise.slot, container.labels.fingerprint, known, seen.reason.text, now
                     )
                 self._restart_states[promise.slot] = seen
             if seen.running and (settled_at := settles_at_s(seen, once_healthy=promise.once_healthy)) > now:
@@ -150,7 +151,8 @@ class ContainerWatch:
             return seen
         if uncopied.may_repeat:
             return reset(container)
-        self._slots.uncopied[slot] = uncopied.reason[:REASON_LENGTH_MAX]
+        code = ReasonCode.NOT_COPIED if uncopied.is_stalled else ReasonCode.OTHER
+        self._slots.uncopied[slot] = Reason(uncopied.reason[:REASON_LENGTH_MAX], code)
         return seen
 
     def _failed_containers(
@@ -170,7 +172,7 @@ class ContainerWatch:
             if policy is not None and (reason := failure_of(container, policy)):
                 yield container, reason
             elif tried.is_timed_out:
-                yield container, tried.reason
+                yield container, tried.reason.text
 
 
 def _is_unfinished_job(state: State, promise: Promise) -> bool:

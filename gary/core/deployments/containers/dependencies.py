@@ -18,7 +18,7 @@ from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.view_cache import cached_per_view
 from gary.core.deployments.volumes.home_nodes import slots_on_same_host
 from gary.model.identity import Slot, index_of, service_of
-from gary.model.reasons import ReasonCode, awaits_dependencies, waiting_for
+from gary.model.reasons import ReasonCode, waiting_for
 from gary.runtime.base import ContainerState
 from gary.spec import Condition, Dependency, Mode, Service
 from gary.spec.hooks import exclusive_hook, owner_of
@@ -87,7 +87,7 @@ def failed_dependency(state: State, view: ClusterView, service: Service) -> Slot
     slots = (each for each in current_slots(state, view) if service_of(each) in names)
     holders = (assignment_of(state, view, each).holder for each in slots)
     statuses = (state.exits.status_of(each) for each in holders if each and state.versions.is_current(each))
-    return next((each.slot for each in statuses if each and each.reason and not awaits_dependencies(each.reason)), "")
+    return next((each.slot for each in statuses if each and each.reason and not each.reason.awaits_dependencies), "")
 
 
 def awaited_before_update(state: State, view: ClusterView, slot: Slot) -> str:
@@ -151,7 +151,7 @@ def has_been_healthy(state: State, own: Promise) -> bool:
 
 
 def waiting_reason(slot: Slot, condition: Condition) -> str:
-    """Return the stored reason of a replica that waits for ``slot`` to meet ``condition``."""
+    """Return the reason of a replica that waits for ``slot`` to meet ``condition``."""
     return waiting_for(f"{slot} {_CONDITION_TEXTS[condition]}")
 
 

@@ -28,7 +28,7 @@ from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.view_cache import cached_per_view
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.model.identity import Generation, Slot, service_of
-from gary.model.reasons import AWAITS_DEPENDENCIES, ReasonCode, awaits_dependencies
+from gary.model.reasons import NONE, ReasonCode
 from gary.runtime.base import Container, ContainerState
 from gary.spec import Condition, Dependency, Partition
 
@@ -39,6 +39,7 @@ NOTICE_S = 30.0
 RECOVERY_S = 60.0
 """A dependency without a health check may refuse its clients for this long after it counts as healthy."""
 RETRY_S_MIN = 2.0
+_STARTS_AGAIN = "; it starts again when its dependencies are back"
 
 
 class _Stage(IntEnum):
@@ -105,7 +106,7 @@ class DependencyOutages:
             service = state.service(own.slot)
             if service is None or state.spec is None or service.schedule:
                 continue
-            if not service.depends_on and not awaits_dependencies(own.reason):
+            if not service.depends_on and not own.reason.awaits_dependencies:
                 continue
             client, fingerprint = before.get(own.slot), state.versions.fingerprints.get((own.generation, service.name))
             if client is None or client.fingerprint != fingerprint:
@@ -130,7 +131,7 @@ class DependencyOutages:
         restarts = self._restart_states.get(slot)
         if restarts is not None and restarts.failures and not restarts.completed:
             retry_at_s = min(retry_at_s, restarts.retry_at_s)
-            self._restart_states[slot] = replace(restarts, failures=0, retry_at_s=retry_at_s, reason="")
+            self._restart_states[slot] = replace(restarts, failures=0, retry_at_s=retry_at_s, reason=NONE)
             wake_up.by(retry_at_s)
 
     def _follow_exit(
@@ -143,10 +144,11 @@ class DependencyOutages:
         if client.failed_at is None and state.exits.status_of(own) is None:
             is_stopped = container is None or container.is_stopped_by_hand or self._was_stopped(container)
             client.failed_at = None if is_stopped else now
-        if not awaits_dependencies(restarts.reason):
+        if not restarts.reason.awaits_dependencies:
             if not _has_failed_in_outage(client, now):
                 return
-            reason = restarts.reason[: REASON_LENGTH_MAX - len(AWAITS_DEPENDENCIES)] + AWAITS_DEPENDENCIES
+            text = restarts.reason.text[: REASON_LENGTH_MAX - len(_STARTS_AGAIN)] + _STARTS_AGAIN
+            reason = replace(restarts.reason, text=text, awaits_dependencies=True)
             self._restart_states[own.slot] = replace(restarts, reason=reason)
         if client.returned_at == -math.inf:  # The outage has ended while the agent was down.
             client.returned_at = now

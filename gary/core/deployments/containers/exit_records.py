@@ -9,6 +9,7 @@ from functools import cached_property
 from gary.core.deployments.documents.promises import Promise
 from gary.core.deployments.generations.service_versions import ServiceVersions
 from gary.model.identity import NodeId, Slot, service_of
+from gary.model.reasons import NONE, Reason
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,7 +25,7 @@ class TerminalStatus:
     slot: Slot
     turn: int
     fingerprint: str
-    reason: str = ""
+    reason: Reason = NONE
 
 
 @dataclass(frozen=True)

@@ -13,7 +13,7 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.jobs.done_jobs import is_done
 from gary.core.deployments.updates.choose_settings import wanted_fingerprint
 from gary.model.identity import NodeId, Slot, service_of
-from gary.model.reasons import awaits_dependencies
+from gary.model.reasons import NONE, Reason
 from gary.spec import Mode
 
 
@@ -31,20 +31,18 @@ def record_terminal_status(
         state.exits.last.get(promise.slot),
     )
     if is_skipped(state, promise, stated):
-        _write(state, promise.node, slot, wanted_fingerprint(state, slot), "", draft)
+        _write(state, promise.node, slot, wanted_fingerprint(state, slot), draft)
         return
     if stated.state is PromiseState.WITHDRAWN or stated.generation != promise.generation:
         if last is not None and last.fingerprint:
-            _write(state, promise.node, slot, "", "", draft)
+            _write(state, promise.node, slot, "", draft)
         return
     fingerprint = state.versions.fingerprints.get((promise.generation, service_of(slot)))
-    is_news = recorded is None or (
-        awaits_dependencies(restart_state.reason) and recorded.reason != restart_state.reason
-    )
+    is_news = recorded is None or (restart_state.reason.awaits_dependencies and recorded.reason != restart_state.reason)
     if restart_state.completed and is_news and fingerprint is not None:
-        _write(state, promise.node, slot, fingerprint, restart_state.reason, draft)
+        _write(state, promise.node, slot, fingerprint, draft, restart_state.reason)
     elif recorded is not None and not restart_state.completed:
-        _write(state, promise.node, slot, "", "", draft)  # The container was started again.
+        _write(state, promise.node, slot, "", draft)  # The container was started again.
 
 
 def is_skipped(state: State, promise: Promise, stated: Promise) -> bool:
@@ -59,9 +57,9 @@ def reset_terminal_status(state: State, node: NodeId, slot: Slot, draft: Draft) 
     """
     service = state.service(slot)
     if state.has_completed(slot, node) or (is_done(state, slot) and service and service.mode is not Mode.GLOBAL):
-        _write(state, node, slot, wanted_fingerprint(state, slot), "", draft)
+        _write(state, node, slot, wanted_fingerprint(state, slot), draft)
     elif slot in state.exits.last:
-        _write(state, node, slot, "", "", draft)
+        _write(state, node, slot, "", draft)
 
 
 def inherit_completion(state: State, source: NodeId, target: NodeId, slot: Slot, draft: Draft) -> None:
@@ -70,9 +68,9 @@ def inherit_completion(state: State, source: NodeId, target: NodeId, slot: Slot,
     Disposable volumes do not arrive with it.
     """
     if state.has_completed(slot, source) and service_of(slot) not in state.data.fillers:
-        _write(state, target, slot, wanted_fingerprint(state, slot), "", draft)
+        _write(state, target, slot, wanted_fingerprint(state, slot), draft)
 
 
-def _write(state: State, node: NodeId, slot: Slot, fingerprint: str, reason: str, draft: Draft) -> None:
+def _write(state: State, node: NodeId, slot: Slot, fingerprint: str, draft: Draft, reason: Reason = NONE) -> None:
     last = state.exits.last.get(slot)
     draft.end(TerminalStatus(node, slot, 0 if last is None else last.turn + 1, fingerprint, reason))

@@ -26,7 +26,6 @@ from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import LeaseState, MemberNode
 from gary.core.deployments.volumes.data_moves import as_paused
 from gary.core.io.fence_requests import FreezeContainer
-from gary.model import frozen_text
 from gary.model.identity import DeploymentId, Slot
 from gary.model.reasons import ReasonCode
 from gary.runtime.base import Container, ContainerState, Health
@@ -243,7 +242,7 @@ class Freezer:
 
 
 def _new_run(promise: Promise, service: Service, container: Container, *, is_frozen: bool) -> _Run:
-    was_healthy = promise.state is PromiseState.HEALTHY and promise.reason != frozen_text.STARTED
+    was_healthy = promise.state is PromiseState.HEALTHY
     health = Health.HEALTHY if was_healthy else Health.UNHEALTHY
     return _Run(container.started_at_s, _writes_outside(service), is_frozen=is_frozen, health=health)
 

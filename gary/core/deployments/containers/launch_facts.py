@@ -25,6 +25,7 @@ from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.slot_needs import files_of
 from gary.core.deployments.volumes.data_check import missing_data
 from gary.model.identity import DeploymentId, Slot
+from gary.model.reasons import Reason
 from gary.runtime.base import ContainerState
 from gary.spec import Service
 from gary.spec.host_needs import Need, address_needs, host_needs
@@ -143,7 +144,7 @@ class LaunchFacts:
         return self.slot in self._source.slots.reasons_to_pause(self.state)
 
     @cached_property
-    def objection(self) -> str:
+    def objection(self) -> Reason:
         """Why this host cannot run or connect the container."""
         return reason_to_decline(self.id, self.here, self.state, self.service, is_bound=True)
 
@@ -180,7 +181,7 @@ class LaunchFacts:
         return self._source.renumbering.obstacle(self.state, self.service)
 
     @cached_property
-    def lack_of_address(self) -> str:
+    def lack_of_address(self) -> Reason:
         return lack_of_address(self.id, self.here, self.state, self.slot, self.service)
 
     @cached_property

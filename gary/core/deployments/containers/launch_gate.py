@@ -9,9 +9,10 @@ from dataclasses import dataclass
 
 from gary.core.deployments.containers.launch_facts import LaunchFacts
 from gary.core.deployments.containers.obstacles import Obstacle, ObstacleCode, Purpose, obstacle
+from gary.model.reasons import Reason
 from gary.runtime.base import StartRequest
 
-_UNCHECKED = Obstacle(ObstacleCode.UNCHECKED, "checking its image, files and networks", is_shown=False)
+_UNCHECKED = Obstacle(ObstacleCode.UNCHECKED, Reason("checking its image, files and networks"), is_shown=False)
 
 
 @dataclass(frozen=True, slots=True)

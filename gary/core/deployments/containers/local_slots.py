@@ -38,6 +38,7 @@ from gary.core.deployments.updates.choose_settings import is_job
 from gary.core.deployments.updates.slot_updater import SlotUpdater
 from gary.core.deployments.volumes.data_moves import paused_slots
 from gary.model.identity import DeploymentId, Slot, is_one_off
+from gary.model.reasons import Reason
 from gary.runtime.base import Container, ContainerState
 
 if TYPE_CHECKING:
@@ -62,7 +63,7 @@ class LocalSlots:
         """The restart counters of each slot, kept in memory only."""
         self.stopped_for_now: Mapping[Slot, str] = {}
         """The slots that a backup or restore keeps stopped, with the reasons. A restart of the agent ends that."""
-        self.uncopied: dict[Slot, str] = {}
+        self.uncopied: dict[Slot, Reason] = {}
         """The jobs that have succeeded and do not count as completed yet, with the reasons."""
         self.take_over: TakeOverSteps | None = None
         """The steps of a take-over from Docker Compose, while this node performs one."""

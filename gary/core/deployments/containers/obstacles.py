@@ -18,9 +18,10 @@ from gary.core.access.trust.hold_texts import ON_HOLD
 from gary.core.deployments.containers.dependencies import awaited_before_start, awaited_filler, awaited_stop
 from gary.core.deployments.containers.launch_facts import LaunchFacts
 from gary.core.deployments.node_interface import MissingContent
+from gary.core.deployments.volumes.data_check import LostData
 from gary.core.deployments.volumes.data_moves import awaits_switch
 from gary.core.deployments.volumes.home_nodes import uses_data
-from gary.model.reasons import waiting_for
+from gary.model.reasons import Reason, ReasonCode, waiting_for
 
 
 class Purpose(Flag):
@@ -77,7 +78,7 @@ class Obstacle:
     """
 
     code: ObstacleCode
-    reason: str
+    reason: Reason
     is_failing: bool = False
     may_move: bool = False
     is_shown: bool = True
@@ -89,7 +90,7 @@ class Rule:
 
     code: ObstacleCode
     purposes: Purpose
-    find: Callable[[LaunchFacts], str | MissingContent | None]
+    find: Callable[[LaunchFacts], str | Reason | MissingContent | None]
     is_failing: bool = False
     may_move: bool = False
     is_shown: bool = True
@@ -195,10 +196,25 @@ RULES = (
 _RULES_BY_PURPOSE = {purpose: [rule for rule in RULES if purpose in rule.purposes] for purpose in Purpose}
 
 
+def _obstacle_of(rule: Rule, found: str | Reason | MissingContent) -> Obstacle:
+    if isinstance(found, MissingContent):
+        reason = Reason(found.reason, _reason_code(rule, found))
+        return Obstacle(rule.code, reason, found.is_failing, rule.may_move or found.is_local, rule.is_shown)
+    if isinstance(found, str):
+        found = Reason(found, ReasonCode.WAITING_FOR_SLOT if rule.code is ObstacleCode.DEPENDENCY else ReasonCode.OTHER)
+    return Obstacle(rule.code, found, rule.is_failing, rule.may_move, rule.is_shown)
+
+
+def _reason_code(rule: Rule, lack: MissingContent) -> ReasonCode:
+    if isinstance(lack, LostData):
+        return ReasonCode.DATA_MISSING
+    is_download = rule.code is ObstacleCode.CONTENT and not lack.is_failing
+    return ReasonCode.WAITING_FOR_CONTENT if is_download else ReasonCode.OTHER
+
+
 def obstacle(facts: LaunchFacts, purpose: Purpose) -> Obstacle | None:
     """Return the first obstacle to ``purpose``, or None if there is none. The facts of later rules are not read."""
     for rule in _RULES_BY_PURPOSE[purpose]:
         if found := rule.find(facts):
-            lack = MissingContent(found, rule.is_failing) if isinstance(found, str) else found
-            return Obstacle(rule.code, lack.reason, lack.is_failing, rule.may_move or lack.is_local, rule.is_shown)
+            return _obstacle_of(rule, found)
     return None

@@ -21,8 +21,9 @@ from gary.core.deployments.scheduling.assignment import (
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.core.deployments.volumes.home_nodes import home_of
+from gary.model import reasons
 from gary.model.identity import Slot, service_of
-from gary.model.reasons import ReasonCode
+from gary.model.reasons import Reason, ReasonCode
 from gary.runtime.base import Container, ContainerState
 from gary.spec import RestartCondition, RestartPolicy
 
@@ -110,7 +111,7 @@ class Outages:
         boot_epoch = self._node.boot_epoch
         if container is not None and container.state is ContainerState.RUNNING:
             if promise.boot_epoch < view.host_epoch(promise.node):  # The host rebooted: its old health is void.
-                return replace(promise, boot_epoch=boot_epoch, state=PromiseState.STARTING, reason="")
+                return replace(promise, boot_epoch=boot_epoch, state=PromiseState.STARTING, reason=reasons.NONE)
             return replace(promise, boot_epoch=boot_epoch)
         if engine_down_since(self._node, state, promise) is not None or not self._is_synced_with_all():
             return promise
@@ -121,11 +122,11 @@ class Outages:
                 return replace(
                     promise,
                     state=PromiseState.WITHDRAWN,
-                    reason=f"{name} took over the replica while this node was down",
+                    reason=Reason(f"{name} took over the replica while this node was down"),
                 )
         if restart_state.completed:
             return replace(promise, boot_epoch=boot_epoch)
-        return replace(promise, boot_epoch=boot_epoch, state=PromiseState.STARTING, reason="")
+        return replace(promise, boot_epoch=boot_epoch, state=PromiseState.STARTING, reason=reasons.NONE)
 
 
 def engine_down_since(here: MemberNode, state: State, promise: Promise) -> float | None:
@@ -150,13 +151,15 @@ def promise_without_engine(promise: Promise, away_s: float) -> Promise:
     if away_s < ENGINE_NOTICE_S:
         return promise
     yielding = promise.yielding or away_s >= ENGINE_FAILOVER_S
-    return replace(promise, state=PromiseState.FAILING, yielding=yielding, reason=ENGINE_NOT_RESPONDING)
+    return replace(promise, state=PromiseState.FAILING, yielding=yielding, reason=Reason(ENGINE_NOT_RESPONDING))
 
 
 def promise_with_living_process(promise: Promise) -> Promise:
     """Return ``promise`` for a slot whose container engine is down while the container's process still runs."""
     yielding = promise.yielding and promise.state is not PromiseState.HEALTHY
-    return replace(promise, yielding=yielding, reason=f"{ENGINE_NOT_RESPONDING}, but the container is still running")
+    return replace(
+        promise, yielding=yielding, reason=Reason(f"{ENGINE_NOT_RESPONDING}, but the container is still running")
+    )
 
 
 def _is_job(state: State, promise: Promise) -> bool:

@@ -57,8 +57,9 @@ from gary.core.deployments.updates.slot_updater import with_update_delay
 from gary.core.deployments.volumes.home_nodes import home_of, recorded_home_nodes, uses_data
 from gary.core.deployments.volumes.home_records import give_way, record_home
 from gary.core.deployments.volumes.stopped_slots import clear_old_marks, mark_if_stopped
-from gary.model import frozen_text
+from gary.model import reasons
 from gary.model.identity import DeploymentId, Slot
+from gary.model.reasons import Reason
 from gary.runtime.base import Container, ContainerState
 
 
@@ -190,7 +191,9 @@ class PromiseKeeper:
             # The promise tells a restarted agent that an operator has paused the container.
             return outcome(replace(promise, boot_epoch=self._node.boot_epoch), container, RestartState(), now)
         if reason or is_frozen:
-            paused = self._slots.freezer.paused_promise(promise, reason or promise.reason, is_listed=down_since is None)
+            paused = self._slots.freezer.paused_promise(
+                promise, reason or promise.reason.text, is_listed=down_since is None
+            )
             is_abandoned = self._node.advertising.is_leaving and not recorded_home_nodes(state, promise.slot)
             return replace(paused, yielding=True) if is_abandoned and uses_data(state, promise.slot) else paused
         if promise.boot_epoch != self._node.boot_epoch:
@@ -205,7 +208,9 @@ class PromiseKeeper:
             state.take_over and state.effective and not state.versions.is_current(promise)
         ):  # Nothing runs, so nothing rolls.
             self._restart_states.pop(promise.slot, None)
-            return replace(promise, generation=state.effective, state=PromiseState.STARTING, yielding=False, reason="")
+            return replace(
+                promise, generation=state.effective, state=PromiseState.STARTING, yielding=False, reason=reasons.NONE
+            )
         if previous := self._updater.undo_move(state, view, promise.slot):
             return previous
         may_fall_back = state.trials and down_since is None and promise.slot not in self._manual_stops
@@ -218,7 +223,7 @@ class PromiseKeeper:
         if down_since is None:
             stated = self._observed(state, view, promise, container, now)
             if slow_stop := self._updater.slow_stop_reason(state, stated, containers, now, wake_up):
-                stated = replace(stated, reason=slow_stop)
+                stated = replace(stated, reason=Reason(slow_stop))
         else:
             wake_up_at_engine_timeouts(down_since, now, wake_up)
             if container is None or now - down_since < ENGINE_NOTICE_S:
@@ -251,7 +256,7 @@ class PromiseKeeper:
 
     def _withdrawn(self, promise: Promise, withdrawal: Withdrawal) -> Promise:
         suffix = f" ({self._node.cluster.display_name(withdrawal.other_node)})" if withdrawal.other_node else ""
-        return replace(promise, state=PromiseState.WITHDRAWN, reason=withdrawal.reason + suffix)
+        return replace(promise, state=PromiseState.WITHDRAWN, reason=Reason(withdrawal.reason + suffix))
 
     def _observed(
         self, state: State, view: ClusterView, promise: Promise, container: Container | None, now: float
@@ -279,13 +284,13 @@ class PromiseKeeper:
         found = obstacle(facts, Purpose.REPLICA if needs_start else Purpose.KEEP)
         if found is not None and found.is_shown:
             if found.code is ObstacleCode.NO_RANGE and found.reason != promise.reason:
-                self._node.events.tell("network", found.reason, deployment=state.name, slot=promise.slot)
+                self._node.events.tell("network", found.reason.text, deployment=state.name, slot=promise.slot)
             return _with_obstacle(replace(stated, state=PromiseState.STARTING) if needs_start else stated, found)
         if stated.state is not PromiseState.STARTING or stated.is_restarting:
             return stated
         has_started = container is not None and container.state is not ContainerState.CREATED
         return replace(
-            stated, reason=frozen_text.STARTED if has_started and is_start_awaited(state, promise.slot) else ""
+            stated, reason=reasons.STARTED if has_started and is_start_awaited(state, promise.slot) else reasons.NONE
         )
 
     def _runs_other_than(self, container: Container | None, slot: Slot) -> bool:
@@ -331,7 +336,7 @@ def _with_obstacle(promise: Promise, found: Obstacle) -> Promise:
         promise,
         state=PromiseState.FAILING if found.is_failing else promise.state,
         yielding=promise.yielding or found.may_move,
-        reason=found.reason[:REASON_LENGTH_MAX],
+        reason=found.reason.shortened(REASON_LENGTH_MAX),
     )
 
 

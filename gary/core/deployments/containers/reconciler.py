@@ -13,9 +13,9 @@ from gary.core.deployments.containers.restart_backoff import STEADY_S, RestartSt
 from gary.core.deployments.documents.fact_values import REASON_LENGTH_MAX
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
-from gary.model import frozen_text, reasons
+from gary.model import reasons
 from gary.model.identity import Slot, service_of
-from gary.model.reasons import ReasonCode
+from gary.model.reasons import Reason, ReasonCode
 from gary.runtime.base import Container, ContainerState, Health
 from gary.spec import RestartCondition, RestartPolicy, Service
 
@@ -116,11 +116,11 @@ def failure_of(container: Container, policy: RestartPolicy) -> str:
     """Return why the container counts as failed under its restart policy, or an empty string if it has not failed."""
     if container.state is ContainerState.EXITED:
         return (
-            reasons.exited(container.exit_code, container.reason)
+            reasons.exited(container.exit_code, container.reason).text
             if container.exit_code != 0 or policy.condition is RestartCondition.ANY
             else ""
         )
-    return frozen_text.UNHEALTHY if container.health is Health.UNHEALTHY else ""
+    return reasons.UNHEALTHY.text if container.health is Health.UNHEALTHY else ""
 
 
 def outcome(promise: Promise, container: Container | None, restart_state: RestartState, now: float) -> Promise:
@@ -131,28 +131,28 @@ def outcome(promise: Promise, container: Container | None, restart_state: Restar
     container does not cause a write to the document at each restart.
     """
     if promise.reason_code is ReasonCode.DATA_MISSING:  # Its obstacle gives that reason again while it holds.
-        promise = replace(promise, state=PromiseState.STARTING, yielding=False, reason="")
+        promise = replace(promise, state=PromiseState.STARTING, yielding=False, reason=reasons.NONE)
     if container is not None and container.is_paused:
         # A failing slot gets no traffic. It is not replaced, because ``yielding`` is not set.
-        return replace(promise, state=PromiseState.FAILING, reason=frozen_text.PAUSED)
+        return replace(promise, state=PromiseState.FAILING, reason=reasons.PAUSED)
     if container is not None and restart_state.is_spared:
         return _not_healthy_yet(_without_old_health(promise, container), container, restart_state)
     if promise.reason_code.is_by_operator or promise.is_slow_to_start:
-        promise = replace(promise, state=PromiseState.STARTING, reason="")
+        promise = replace(promise, state=PromiseState.STARTING, reason=reasons.NONE)
     if restart_state.completed:
         if restart_state.reason:
             return replace(promise, state=PromiseState.FAILING, reason=restart_state.reason)
-        return _healthy(promise, frozen_text.COMPLETED)
+        return _healthy(promise, reasons.COMPLETED)
     running = container is not None and container.state is ContainerState.RUNNING
     if running and container is not None:
         if container.health is Health.UNHEALTHY:
-            return _failing(promise, restart_state, frozen_text.UNHEALTHY)
+            return _failing(promise, restart_state, reasons.UNHEALTHY)
         has_settled = now >= settles_at_s(restart_state, once_healthy=promise.once_healthy)
         is_healthy = container.health is Health.HEALTHY or (
             container.health is Health.NONE and restart_state.running != "" and has_settled
         )
         if is_healthy and (restart_state.failures == 0 or has_settled):
-            return _healthy(promise, container.warning[:REASON_LENGTH_MAX])
+            return _healthy(promise, reasons.plain(container.warning[:REASON_LENGTH_MAX]))
         # An engine that restarts without its containers checks their health anew.
         return promise if restart_state.healthy_run == run_id(container) else _without_old_health(promise, container)
     if restart_state.failures >= FAILURES_TO_FAIL or restart_state.retry_at_s > now + STEADY_S:
@@ -169,25 +169,25 @@ def _without_old_health(promise: Promise, container: Container | None) -> Promis
         return promise
     reason = promise.reason if promise.is_restarting else reasons.RESTARTING
     if container is not None and container.state is ContainerState.EXITED:
-        reason = reasons.restarting_after(reasons.exited(container.exit_code, container.reason))[:REASON_LENGTH_MAX]
-    return replace(promise, state=PromiseState.STARTING, reason=reason)
+        reason = reasons.restarting_after(reasons.exited(container.exit_code, container.reason))
+    return replace(promise, state=PromiseState.STARTING, reason=reason.shortened(REASON_LENGTH_MAX))
 
 
 def _not_healthy_yet(promise: Promise, container: Container, restart_state: RestartState) -> Promise:
     """Return ``promise`` for a container with data that runs, and is left alone until it has been healthy."""
     if container.health is Health.UNHEALTHY or promise.is_slow_to_start:
         yielding = restart_state.failures >= FAILURES_TO_YIELD
-        return replace(promise, state=PromiseState.FAILING, yielding=yielding, reason=frozen_text.STARTED)
+        return replace(promise, state=PromiseState.FAILING, yielding=yielding, reason=reasons.SLOW_TO_START)
     is_resumed = promise.reason_code.is_by_operator
-    return replace(promise, state=PromiseState.STARTING, reason="") if is_resumed else promise
+    return replace(promise, state=PromiseState.STARTING, reason=reasons.NONE) if is_resumed else promise
 
 
-def _failing(promise: Promise, restart_state: RestartState, reason: str) -> Promise:
+def _failing(promise: Promise, restart_state: RestartState, reason: Reason) -> Promise:
     """Return ``promise`` as failing. Keep the first reason, because each new one would be a write to the document."""
     first = promise.reason if promise.state is PromiseState.FAILING and promise.reason else reason
     yielding = promise.yielding or restart_state.failures >= FAILURES_TO_YIELD
     return replace(promise, state=PromiseState.FAILING, yielding=yielding, reason=first)
 
 
-def _healthy(promise: Promise, reason: str = "") -> Promise:
+def _healthy(promise: Promise, reason: Reason) -> Promise:
     return replace(promise, state=PromiseState.HEALTHY, once_healthy=True, yielding=False, reason=reason)

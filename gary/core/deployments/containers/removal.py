@@ -21,14 +21,14 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.model.identity import DeploymentId, NodeId, Slot, service_of
-from gary.model.reasons import STOPPED, ReasonCode
+from gary.model.reasons import STOPPED, Reason, ReasonCode
 from gary.runtime.base import ContainerState
 from gary.spec import Service
 
 SLACK_S = 5.0
 """Extra time added to each stop grace period, for killing the container and notifying the other members."""
 LOOK_AGAIN_S = 0.5
-REMOVED = "the deployment was removed"
+REMOVED = Reason("the deployment was removed")
 
 
 @dataclass(frozen=True)

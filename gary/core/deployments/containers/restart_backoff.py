@@ -9,7 +9,8 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass, replace
 
-from gary.model import frozen_text, reasons
+from gary.model import reasons
+from gary.model.reasons import Reason
 from gary.runtime.base import Container, ContainerState, Health
 from gary.spec import RestartCondition, RestartPolicy
 from gossip.backoff import Backoff
@@ -41,7 +42,7 @@ class RestartState:
 
     failures: int = 0
     retry_at_s: float = 0.0
-    reason: str = ""
+    reason: Reason = reasons.NONE
     counted: str = ""
     running: str = ""
     since_s: float = 0.0
@@ -79,7 +80,7 @@ def backoff_s(policy: RestartPolicy, failures: int) -> float:
 
 
 def failed(
-    restart_state: RestartState, policy: RestartPolicy, reason: str, now: float, *, container: str = ""
+    restart_state: RestartState, policy: RestartPolicy, reason: Reason, now: float, *, container: str = ""
 ) -> RestartState:
     """Count a failed start, or an exit or failed health check of ``container``, and schedule the next restart."""
     failures = restart_state.failures + 1
@@ -128,21 +129,21 @@ def observe(
             or not _may_restart(policy, restart_state)
         ):
             return restart_state
-        return replace(failed(restart_state, policy, frozen_text.UNHEALTHY, now, container=run), running=run)
+        return replace(failed(restart_state, policy, reasons.UNHEALTHY, now, container=run), running=run)
     if restart_state.counted == run or restart_state.completed:
         return replace(restart_state, running="") if restart_state.running else restart_state
     clean = container.exit_code == 0
     if clean and policy.condition is RestartCondition.ON_FAILURE:
         at_s = -math.inf if container.has_exited_by_itself else now
-        return replace(restart_state, counted=run, running="", completed=True, completed_at_s=at_s, reason="")
+        return replace(restart_state, counted=run, running="", completed=True, completed_at_s=at_s, reason=reasons.NONE)
     if not _may_restart(policy, restart_state):
         is_done = clean and policy.condition is RestartCondition.NONE
-        reason = "" if is_done else reasons.exited(container.exit_code, container.reason)
+        reason = reasons.NONE if is_done else reasons.exited(container.exit_code, container.reason)
         return replace(restart_state, counted=run, running="", completed=True, reason=reason)
     exited = failed(restart_state, policy, reasons.exited(container.exit_code, container.reason), now, container=run)
     if clean and _has_worked(restart_state, container):
         well_s = restart_state.well_s(now)
-        return replace(exited, failures=0, retry_at_s=now, reason="", is_recycled=True, earlier_well_s=well_s)
+        return replace(exited, failures=0, retry_at_s=now, reason=reasons.NONE, is_recycled=True, earlier_well_s=well_s)
     if restart_state.running == run and _is_steady(restart_state, policy, now):
         # The container was healthy for a while, so restart it without a delay.
         return replace(exited, retry_at_s=now)
@@ -158,7 +159,7 @@ def _has_worked(restart_state: RestartState, container: Container) -> bool:
 
 def has_crashed(before: RestartState, after: RestartState, container: Container | None) -> bool:
     """Whether ``observe`` has just counted an exit or a failed health check of ``container`` as a failure."""
-    is_counted = after.counted != before.counted and after.reason != ""
+    is_counted = after.counted != before.counted and bool(after.reason)
     return is_counted and container is not None and not container.is_stopped_by_hand
 
 
@@ -211,7 +212,7 @@ def _without_old_failures(restart_state: RestartState, policy: RestartPolicy, no
     ):
         restart_state = replace(restart_state, attempts=0)
     if restart_state.failures and _is_steady(restart_state, policy, now):
-        restart_state = replace(restart_state, failures=0, retry_at_s=0.0, reason="")
+        restart_state = replace(restart_state, failures=0, retry_at_s=0.0, reason=reasons.NONE)
     return restart_state
 
 

@@ -15,6 +15,7 @@ from gary.core.deployments.containers.reconciler import by_slot
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
 from gary.model.identity import Claim, NodeId, service_of
+from gary.model.reasons import Reason
 from gary.runtime.base import Container, ContainerState
 
 
@@ -48,7 +49,13 @@ def _promises(state: State, node: NodeId, boot_epoch: int, containers: Iterable[
         if (generation := state.versions.generation_of(slot, fingerprints)) is not None:
             claim = Claim(sys.maxsize, node)
             yield Promise(
-                node, slot, claim, generation, boot_epoch, PromiseState.STARTING, reason="the container is stopping"
+                node,
+                slot,
+                claim,
+                generation,
+                boot_epoch,
+                PromiseState.STARTING,
+                reason=Reason("the container is stopping"),
             )
 
 

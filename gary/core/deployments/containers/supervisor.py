@@ -31,6 +31,7 @@ from gary.core.deployments.updates.slot_updater import is_replacement
 from gary.core.deployments.volumes.data_places import data_on
 from gary.model.host_faults import HostFault
 from gary.model.identity import DeploymentId, Slot, is_one_off, service_of
+from gary.model.reasons import Reason
 from gary.runtime.base import Container, ContainerState
 from gary.text.shell_commands import shell_command
 
@@ -237,8 +238,8 @@ class SlotSupervisor:
             advice = f"; the container is kept with its files, which '{recreate}' deletes"
             error = error[: REASON_LENGTH_MAX - len(advice)] + advice
         if policy is not None:
-            self._restart_states[slot] = failed(restart_state, policy, error, now)
-        if error not in (restart_state.reason, last_error):
+            self._restart_states[slot] = failed(restart_state, policy, Reason(error), now)
+        if error not in (restart_state.reason.text, last_error):
             self._node.events.tell("container", error, deployment=state.name, slot=slot)
 
     def created(self, state: State, slot: Slot, error: str, now: float) -> None:

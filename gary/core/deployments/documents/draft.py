@@ -108,6 +108,7 @@ from gary.core.deployments.volumes.volume_locations import HomeRecord, Location,
 from gary.core.replication.failover.records import GroupEntry, encode_entry
 from gary.model import roles
 from gary.model.identity import Generation, NodeId, Slot
+from gary.model.reasons import encode_reason
 from gary.spec import Spec
 
 
@@ -244,7 +245,7 @@ class Draft:
                 promise.once_healthy,
                 promise.yielding,
                 list(promise.instead_of),
-                promise.reason[:REASON_LENGTH_MAX],
+                encode_reason(promise.reason.shortened(REASON_LENGTH_MAX)),
                 promise_details(promise),
             ]
         )
@@ -325,7 +326,7 @@ class Draft:
     def end(self, status: TerminalStatus) -> None:
         """Record that a slot's container on this node has exited permanently, or clear that record."""
         assert status.node == self._node
-        reason = status.reason[:REASON_LENGTH_MAX]
+        reason = encode_reason(status.reason.shortened(REASON_LENGTH_MAX))
         self._writes[ENDINGS, f"{status.node}/{status.slot}"] = pack([status.turn, status.fingerprint, reason])
 
     def record_runs(self, record: RunRecord) -> None:

@@ -38,6 +38,7 @@ from gary.core.deployments.volumes.hostname_records import HostnameRecord
 from gary.core.deployments.volumes.volume_locations import HomeRecord, Location, MoveOrder
 from gary.model import roles
 from gary.model.identity import Claim, Generation, NodeId, Slot, is_instance, is_node_id
+from gary.model.reasons import Reason, decode_reason
 from gary.spec import Spec
 from gary.spec.hostnames import is_hostname
 from gary.spec.limits import HOST_NAME, NAME
@@ -191,7 +192,7 @@ def read_promise(key: str, raw: bytes) -> Promise:
     further = {name: value for name, value in details.items() if name not in _PROMISE_DETAILS}
     if not isinstance(generation, str) or not isinstance(state, str):
         raise TypeError("invalid promise: the generation and the state must be strings")
-    is_familiar = state in set(PromiseState)
+    is_familiar, stated = state in set(PromiseState), _reason(reason)
     return Promise(
         node=_node(node),
         slot=_slot(slot),
@@ -202,9 +203,9 @@ def read_promise(key: str, raw: bytes) -> Promise:
         once_healthy=once_healthy is True,
         yielding=yielding is True,
         instead_of=tuple(_node(other) for other in instead_of),
-        reason=str(reason if is_familiar or reason else f"unknown state {state}, reported by a newer Gary version")[
-            :REASON_LENGTH_MAX
-        ],
+        reason=stated
+        if is_familiar or stated
+        else Reason(f"unknown state {state:.40}, reported by a newer Gary version"),
         further=pack(further) if further else b"",
         has_anonymous_data=details.get("has_anonymous_data") is True,
         is_reserved=details.get("is_reserved") is True,
@@ -216,6 +217,10 @@ def read_promise(key: str, raw: bytes) -> Promise:
         databases=tuple((str(program), str(directory)) for program, directory in details.get("databases", ())),
         filled_paths=tuple(map(str, details.get("filled_paths", ()))),
     )
+
+
+def _reason(fields: object) -> Reason:
+    return decode_reason(fields).shortened(REASON_LENGTH_MAX)
 
 
 def promise_details(promise: Promise) -> dict[str, Any]:
@@ -266,7 +271,7 @@ def read_location(key: str, raw: bytes) -> Location:
 def read_terminal_status(key: str, raw: bytes) -> TerminalStatus:
     node, _, slot = key.partition("/")
     turn, fingerprint, reason, *_ = unpack(raw)
-    return TerminalStatus(_node(node), _slot(slot), _count(turn), str(fingerprint), str(reason))
+    return TerminalStatus(_node(node), _slot(slot), _count(turn), str(fingerprint), _reason(reason))
 
 
 def read_update_status(key: str, raw: bytes) -> UpdateStatus:

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from gary.model.identity import Claim, Generation, NodeId, Slot
-from gary.model.reasons import ReasonCode, code_of
+from gary.model.reasons import NONE, Reason, ReasonCode
 
 
 class PromiseState(StrEnum):
@@ -45,7 +45,7 @@ class Promise:
     once_healthy: bool = False
     yielding: bool = False
     instead_of: tuple[NodeId, ...] = ()
-    reason: str = ""
+    reason: Reason = NONE
     further: bytes = b""
     has_anonymous_data: bool = False
     is_reserved: bool = False
@@ -59,7 +59,7 @@ class Promise:
 
     @property
     def reason_code(self) -> ReasonCode:
-        return code_of(self.reason)
+        return self.reason.code
 
     @property
     def has_unnamed_data(self) -> bool:
@@ -69,7 +69,7 @@ class Promise:
     @property
     def is_slow_to_start(self) -> bool:
         """Whether a container with data fails its health check, and keeps running because it has not passed it yet."""
-        return self.state is PromiseState.FAILING and self.reason_code is ReasonCode.STARTED
+        return self.state is PromiseState.FAILING and self.reason.has_failed_checks
 
     @property
     def is_restarting(self) -> bool:

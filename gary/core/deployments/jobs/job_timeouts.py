@@ -10,6 +10,7 @@ from gary.core.deployments.documents.promises import Promise
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.updates.choose_settings import is_job
+from gary.model.reasons import Reason
 from gary.runtime.base import Container, ContainerState
 
 
@@ -58,4 +59,4 @@ def with_timeout(
             took_s = min(took_s, clock.now - before.began[1])
         if not (is_new_success and 0 < timeout_s <= took_s):
             return seen
-    return replace(seen, completed=True, is_timed_out=True, reason=f"timed out after {timeout_s:.10g} s")
+    return replace(seen, completed=True, is_timed_out=True, reason=Reason(f"timed out after {timeout_s:.10g} s"))

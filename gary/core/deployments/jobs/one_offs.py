@@ -40,6 +40,7 @@ from gary.model.identity import (
     is_one_off,
     service_of,
 )
+from gary.model.reasons import Reason
 from gary.runtime.base import Container, ContainerState, StartRequest
 from gary.spec import EndpointMode, Network, Service
 
@@ -111,7 +112,7 @@ class _OneOffFacts(LaunchFacts):
         return network_attachments(self.id, self.here, self._local_state, self.slot, service)
 
     @cached_property
-    def objection(self) -> str:
+    def objection(self) -> Reason:
         return reason_to_decline(self.id, self.here, self._local_state, self.service, is_bound=True)
 
     @cached_property
@@ -243,7 +244,7 @@ class OneOffs:
             run.set(OneOffStage.CREATING if is_new else OneOffStage.STARTING)
             answer.launch(self._request(facts, run), only_creates=is_new)
         elif answer.is_shown:
-            run.set(OneOffStage.ENDED if answer.is_failing or answer.may_move else run.stage, answer.reason)
+            run.set(OneOffStage.ENDED if answer.is_failing or answer.may_move else run.stage, answer.reason.text)
 
     def _request(self, facts: LaunchFacts, run: OneOff) -> StartRequest:
         assert facts.state.effective is not None

@@ -34,7 +34,7 @@ class Run:
     - ``number``: one more than that of the last run that the node knew. It orders runs even if clocks are wrong.
     - ``due_s``: the scheduled time. For a missed run, it is the first of the missed times.
     - ``ended_s``: 0 while it runs. A missed run starts and ends when the node notices it.
-    - ``reason``: why it did not succeed.
+    - ``reason``: why it did not succeed. ``exit_code``: that of a failed run, if it is known.
     """
 
     node: NodeId
@@ -44,6 +44,7 @@ class Run:
     ended_s: float = 0.0
     result: RunResult = RunResult.RUNNING
     reason: str = ""
+    exit_code: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,10 +79,7 @@ class RunRecord:
 
 
 def encode_runs(record: RunRecord) -> list[object]:
-    runs = [
-        [run.number, run.due_s, float(run.started_s), float(run.ended_s), run.result, run.reason[:REASON_LENGTH_MAX]]
-        for run in record.runs
-    ]
+    runs = [_encode_run(run) for run in record.runs]
     tenure = record.tenure and [record.tenure.after_number, record.tenure.turn, list(record.tenure.members)]
     return [
         str(record.generation),
@@ -107,12 +105,18 @@ def decode_runs(key: str, fields: Any) -> RunRecord:
     raise ValueError("invalid record of scheduled runs")
 
 
+def _encode_run(run: Run) -> list[object]:
+    times = run.due_s, float(run.started_s), float(run.ended_s)
+    return [run.number, *times, run.result, run.reason[:REASON_LENGTH_MAX], run.exit_code]
+
+
 def _decode_run(node: NodeId, fields: object) -> Run:
     match fields:
-        case [int(number), int(due_s), float(started_s), float(ended_s), str(result), str(reason), *_] if _fit(
+        case [int(number), int(due_s), float(started_s), float(ended_s), str(result), str(reason), code, *_] if _fit(
             number, due_s, started_s, ended_s
         ):
-            return Run(node, number, due_s, started_s, ended_s, RunResult(result), reason[:REASON_LENGTH_MAX])
+            outcome = RunResult(result), reason[:REASON_LENGTH_MAX], code if type(code) is int else None
+            return Run(node, number, due_s, started_s, ended_s, *outcome)
     raise ValueError("invalid record of a scheduled run")
 
 

@@ -43,6 +43,7 @@ from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.model import reasons
 from gary.model.host_faults import HostFault
 from gary.model.identity import DeploymentId, Slot
+from gary.model.reasons import Reason
 from gary.runtime.base import Container, ContainerState
 from gary.spec.schedules import CATCH_UP_S, next_time_s
 
@@ -153,15 +154,15 @@ class ScheduledSlots:
         if exited is not None and not restart_state.restarts:  # The agent may have been down when it exited.
             now_s = min(now_s, run.started_s + max(0.0, exited.finished_at_s - exited.started_at_s))
         if restart_state.is_timed_out:
-            return replace(run, ended_s=now_s, result=RunResult.FAILED, reason=restart_state.reason)
+            return _failed(run, now_s, restart_state.reason)
         if uncopied is not None and uncopied.is_slow and self._is_next_due(state, slot, run):
-            uncopied = UncopiedResult(f"{reasons.NOT_COPIED}the copy was not complete when the next run was due")
+            uncopied = UncopiedResult("finished, but not copied: the copy was not complete when the next run was due")
         elif uncopied is not None and not uncopied.is_stalled:
             return replace(interrupted, reason=uncopied.reason) if uncopied.is_in_doubt else None
         if exited is not None and exited.exit_code == 0 and not exited.is_stopped_by_hand:
             return replace(run, ended_s=now_s, result=RunResult.SUCCEEDED, reason=uncopied.reason if uncopied else "")
         if promise is None or not is_held:
-            return replace(interrupted, reason="" if promise is None else promise.reason)
+            return replace(interrupted, reason="" if promise is None else promise.reason.text)
         if engine_down_since(self._node, state, promise) is not None:
             return None
         if pause or (exited is not None and self._operations.was_stopped(exited)):
@@ -169,7 +170,7 @@ class ScheduledSlots:
         if not started and slot not in self._unstarted and _is_at_most_once(state, slot):
             return replace(interrupted, reason="its container is gone, or the agent was restarted before it began")
         if self._is_given_up(state, slot, run, restart_state, has_exited=exited is not None):
-            return replace(run, ended_s=now_s, result=RunResult.FAILED, reason=restart_state.reason)
+            return _failed(run, now_s, restart_state.reason)
         return None
 
     def _is_next_due(self, state: State, slot: Slot, run: Run) -> bool:
@@ -294,3 +295,7 @@ class ScheduledSlots:
 
 def _is_at_most_once(state: State, slot: Slot) -> bool:
     return (service := state.service(slot)) is not None and service.is_at_most_once
+
+
+def _failed(run: Run, now_s: float, reason: Reason) -> Run:
+    return replace(run, ended_s=now_s, result=RunResult.FAILED, reason=reason.text, exit_code=reason.exit_code)

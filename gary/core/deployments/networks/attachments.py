@@ -24,7 +24,7 @@ from gary.core.deployments.scheduling.placement import NO_NETWORKS, is_suitable
 from gary.core.deployments.volumes.home_nodes import network_owner
 from gary.core.io.io_requests import IoFailure
 from gary.model.identity import DeploymentId, Slot
-from gary.model.reasons import NO_SUBNET, waiting_for
+from gary.model.reasons import NONE, Reason, ReasonCode, no_subnet, plain, waiting_for
 from gary.runtime.base import NO_FILES, Attachment, Container, ContainerState, StartRequest
 from gary.spec import DEFAULT_NETWORK, Mode, RestartCondition, RuntimeName, Service, needs_network
 from gary.spec.isolation import is_isolated
@@ -45,7 +45,7 @@ class NetworkAttachments:
 
     attachments: tuple[Attachment, ...] = ()
     owner: Container | None = None
-    missing: str = ""
+    missing: Reason = NONE
     socket: str = ""
     restarted: str = ""
     is_unattached: bool = False
@@ -85,9 +85,9 @@ def network_attachments(
 ) -> NetworkAttachments:
     """Return the network attachments for this node's container on ``slot``, or the reason why they are not ready."""
     if objection := _objection(here, service):
-        return NetworkAttachments(missing=objection)
+        return NetworkAttachments(missing=Reason(objection))
     if service.is_isolated and ((engine := here.engines.main_engine()) is None or engine.ignores_networks):
-        return NetworkAttachments(missing=waiting_for("a container engine with private networks"))
+        return NetworkAttachments(missing=Reason(waiting_for("a container engine with private networks")))
     if owner := network_owner(state, slot, service):
         found = [c for c in here.engines.containers(id) if c.labels.slot == owner and c.state is ContainerState.RUNNING]
         found = [each for each in found if not service.is_isolated or _is_isolated(state, each)]
@@ -97,22 +97,25 @@ def network_attachments(
         return (
             NetworkAttachments(owner=found[0], restarted=promise.wiring if promise else "")
             if found
-            else NetworkAttachments(missing=waiting_for(f"{owner} to run on this host"))
+            else NetworkAttachments(
+                missing=Reason(waiting_for(f"{owner} to run on this host"), ReasonCode.WAITING_FOR_SLOT)
+            )
         )
     networks = here.networks
     if not networks.are_on:
         is_unattached = bool(networks_of(service)) and here.engines.runtime_for(service) == RuntimeName.DOCKER
-        return NetworkAttachments(missing=NO_NETWORKS if needs_network(service) else "", is_unattached=is_unattached)
+        missing = Reason(NO_NETWORKS) if needs_network(service) else NONE
+        return NetworkAttachments(missing=missing, is_unattached=is_unattached)
     if reason := _range_conflict(id, here, state, service, may_move=True):
-        return NetworkAttachments(missing=reason)
+        return NetworkAttachments(missing=Reason(reason))
     shared = networks.shared(state)
     places = attachments(id, state, here.node, slot, service, networks.mtu, shared)
     if len(places) < len(networks_of(service)):
-        reason = lack_of_address(id, here, state, slot, service)
-        return NetworkAttachments(missing=reason or waiting_for("an IP address in each of its networks"))
+        lack = lack_of_address(id, here, state, slot, service)
+        return NetworkAttachments(missing=lack or Reason(waiting_for("an IP address in each of its networks")))
     socket = networks.socket_identity(id, service) if service.docker_socket else ""
     if isinstance(socket, IoFailure):
-        return NetworkAttachments(missing=socket.reason)
+        return NetworkAttachments(missing=Reason(socket.reason))
     if shared:
         ids = {network_id(item.id, DEFAULT_NETWORK) for item in shared.values()}
         own = tuple(sorted(short_names(state)))
@@ -143,33 +146,33 @@ def slots_to_reconnect(id: DeploymentId, here: MemberNode, state: State, contain
     }
 
 
-def reason_to_decline(id: DeploymentId, here: MemberNode, state: State, service: Service, *, is_bound: bool) -> str:
+def reason_to_decline(id: DeploymentId, here: MemberNode, state: State, service: Service, *, is_bound: bool) -> Reason:
     """Return why this host cannot run or connect a container of ``service``; empty if it can.
 
     ``is_bound``: the slot must run on this host. A network whose range conflicts with this host is then no obstacle,
     because it gets a new range (see ``renumbering``). The same applies if no other node suits the service.
     """
     if objection := _objection(here, service):
-        return objection
+        return Reason(objection)
     if not here.networks.are_on:
-        return NO_NETWORKS if needs_network(service) else ""
+        return Reason(NO_NETWORKS) if needs_network(service) else NONE
     for network, document, name in _documents(here, state, service):
         if document.network.allocation.is_full_for(here.node, name):
-            return NO_SUBNET + network
+            return no_subnet(network)
     reason = _range_conflict(id, here, state, service, may_move=is_bound)
-    return (
+    return plain(
         _range_conflict(id, here, state, service, may_move=True)
         if reason and _fits_here_alone(here, service)
         else reason
     )
 
 
-def lack_of_address(id: DeploymentId, here: MemberNode, state: State, slot: Slot, service: Service) -> str:
-    """Return a message if the container gets no IP address because a network is full; otherwise ""."""
+def lack_of_address(id: DeploymentId, here: MemberNode, state: State, slot: Slot, service: Service) -> Reason:
+    """Return a reason if the container gets no IP address because a network is full."""
     documents = _documents(here, state, service)
     full = [network for network, document, name in documents if lacks_subnet(document, name, here.node)]
     given = addresses_of(id, state, here.node, slot, service, here.networks.shared(state)) if full else {}
-    return next((NO_SUBNET + network for network in full if network not in given), "")
+    return next((no_subnet(network) for network in full if network not in given), NONE)
 
 
 def _documents(here: MemberNode, state: State, service: Service) -> Iterator[tuple[str, State, str]]:

@@ -23,7 +23,7 @@ from gary.core.deployments.scheduling.assignment import current_slots, live_prom
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.view_cache import cached_per_view
 from gary.model.identity import DeploymentId, NodeId, Slot, service_of, slot_order
-from gary.model.reasons import NO_LEASE, ReasonCode
+from gary.model.reasons import ReasonCode
 from gary.spec import DEFAULT_NETWORK, Alias, EndpointMode, Mode, Network, Service
 from gary.spec.domains import PROXY_NETWORK, https_domains
 
@@ -164,7 +164,7 @@ def _is_starting(state: State, promise: Promise) -> bool:
     """
     if promise.state is PromiseState.FAILING:
         return not promise.reason_code.is_by_operator and state.exits.status_of(promise) is None
-    is_near = promise.reason_code in (ReasonCode.NONE, ReasonCode.STARTED) or promise.reason == NO_LEASE
+    is_near = promise.reason_code in (ReasonCode.NONE, ReasonCode.STARTED, ReasonCode.NO_LEASE)
     return promise.is_restarting or (promise.state is PromiseState.STARTING and is_near)
 
 

@@ -36,7 +36,7 @@ from gary.core.deployments.scheduling.assignment import SlotAssignment
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.faulty_hosts import fault_objection
 from gary.model.identity import DeploymentId, Generation, NodeId, Slot
-from gary.model.reasons import NO_SUBNET, full_network_in
+from gary.model.reasons import no_subnet
 from gary.spec import Service
 
 STABLE_S = 10.0
@@ -66,14 +66,14 @@ class Renumbering:
     ) -> str:
         """Return why this host cannot take the slot; empty if it can. ``is_last_resort``: no other node can take it."""
         holder = assignment.holder
-        full = full_network_in(holder.reason) if holder else ""
+        full = holder.reason.full_network if holder else ""
         if full in networks_of(service) and full not in (*state.network.own, *self._node.networks.shared(state)):
-            return NO_SUBNET + full  # This host is not in that shared network yet, so it would get none either.
+            return no_subnet(full).text  # This host is not in that shared network yet, so it would get none either.
         # The holder may have tried in vain to renumber. Two such hosts would pass the slot back and forth forever.
         is_stuck = holder is not None and holder.state is PromiseState.STARTING and holder.node not in view.draining
         is_bound = bool(assignment.places) or (is_last_resort and not is_stuck)
         reason = reason_to_decline(self._id, self._node, state, service, is_bound=is_bound)
-        return reason or self.obstacle(state, service)
+        return reason.text or self.obstacle(state, service)
 
     def answer(
         self, sender: NodeId, state: State, view: ClusterView, assignment: SlotAssignment, service: Service, now: float

@@ -35,12 +35,12 @@ from gary.core.deployments.updates.choose_settings import is_job
 from gary.core.deployments.volumes.data_places import is_abandoned, stored_data
 from gary.core.deployments.volumes.home_nodes import group_of, home_of, is_stateful, may_adopt, may_have_written, places
 from gary.model.identity import Slot, service_of, slot_order
-from gary.model.reasons import RESTARTING
+from gary.model.reasons import RESTARTING, Reason
 from gary.runtime.base import Container, ContainerState
 from gary.spec.caches import is_cache
 
-SHUTTING_DOWN = "the host is shutting down"
-RECONNECTING = "restarting, because the container whose network it uses has restarted"
+SHUTTING_DOWN = Reason("the host is shutting down")
+RECONNECTING = Reason("restarting, because the container whose network it uses has restarted")
 
 
 def recorded_anonymous(state: State) -> set[Slot]:

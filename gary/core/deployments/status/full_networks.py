@@ -11,7 +11,7 @@ from gary.core.deployments.networks.virtual_claims import without_virtual_addres
 from gary.core.deployments.scheduling.assignment import SlotAssignment, live_members
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.model.identity import NodeId, service_of
-from gary.model.reasons import NO_SUBNET, full_network_in
+from gary.model.reasons import no_subnet
 from gary.spec import EndpointMode
 from gary.spec.name_clashes import qualified_name
 
@@ -24,17 +24,17 @@ def missing_subnets(
     full = list(filter(allocation.is_full, state.network.own))
     for each in assignments:
         name = service_of(each.slot)
-        if each.holder is not None and (network := full_network_in(each.holder.reason)):
-            yield each.holder.node, f"{name} gets no IP address: {NO_SUBNET}{network}"
+        if each.holder is not None and (network := each.holder.reason.full_network):
+            yield each.holder.node, f"{name} gets no IP address: {no_subnet(network)}"
         for network in full if each.holder is None and each.is_needed else ():
             is_limiting = any(node not in allocation.subnets(network) for node in view.alive)
             if is_limiting and network in networks_of(state.services[name]):
-                yield "", f"{name} cannot run on another host: {NO_SUBNET}{network}"
+                yield "", f"{name} cannot run on another host: {no_subnet(network)}"
     for service in state.services.values():
         if service.ingress and (network := forwarding_network(state, service)) in full:
             for node in view.entries.get(service.name, live_members(state, view)):
                 if node not in allocation.subnets(network):
-                    yield node, f"the ingress ports of {service.name} are closed: {NO_SUBNET}{network}"
+                    yield node, f"the ingress ports of {service.name} are closed: {no_subnet(network)}"
 
 
 def missing_virtual_addresses(state: State) -> Iterator[tuple[str, str]]:

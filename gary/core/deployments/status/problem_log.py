@@ -13,7 +13,6 @@ from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.loopback_hosts import displaced
 from gary.model.identity import DeploymentId
 from gary.model.problem_codes import kind_of
-from gary.model.reasons import full_network_in
 
 if TYPE_CHECKING:
     from gary.core.deployments.status.problems import Problem
@@ -32,7 +31,7 @@ class ProblemLog:
         slots = (f"{each.name}/{index + 1}" for each in large for index in range(each.replicas))
         may_wait = may_wait or any(slot not in state.active_promises for slot in slots)
         is_full = any(map(state.network.allocation.is_full, state.network.own))
-        may_wait = may_wait or is_full or any(full_network_in(promise.reason) for promise in state.promises)
+        may_wait = may_wait or is_full or any(promise.reason.full_network for promise in state.promises)
         may_wait = may_wait or bool(
             state.loopback_records and any(displaced(state, chain(*state.active_promises.values())))
         )

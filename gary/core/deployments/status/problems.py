@@ -46,7 +46,7 @@ from gary.model.host_faults import Condition, HostFault
 from gary.model.identity import NodeId, Slot, index_of, service_of, slot_order
 from gary.model.problem_codes import CERTIFICATE_CODES, ProblemCode, kind_of
 from gary.model.promotion_hints import promotion_hint
-from gary.model.reasons import ReasonCode, describe
+from gary.model.reasons import ReasonCode
 from gary.model.versions import UPGRADE_THAT_NODE, too_old
 from gary.spec import Mode, Service
 from gary.spec.stops import as_started
@@ -399,14 +399,14 @@ def _of_replica(state: State, view: ClusterView, assignment: SlotAssignment) -> 
             holder.node, ProblemCode.REPLICA_FAILING, f"{slot} was stopped by hand", start_advice(state, slot)
         )
     elif holder.state is PromiseState.FAILING and not _has_finding(state, holder):
-        cause = f"{service_of(slot)} is failing" + (f": {describe(holder.reason)}" if holder.reason else "")
+        cause = f"{service_of(slot)} is failing" + (f": {holder.reason}" if holder.reason else "")
         yield Problem(holder.node, ProblemCode.REPLICA_FAILING, cause, _see_status(state), item=slot)
 
 
 def _of_crash_loops(state: State, assignments: Iterable[SlotAssignment]) -> Iterator[Problem]:
     for each in assignments:
         if each.holder is not None and (loop := crash_loop_of(state, each.holder)):
-            name, cause = service_of(each.slot), describe(loop.reason)
+            name, cause = service_of(each.slot), loop.reason
             fix = _read_logs(state, name)
             if loop.is_early and each.slot in state.updates.last_statuses and name not in untouched_services(state):
                 fix += shell_command("; to return to the last release, run: gary rollback {}", state.name)
@@ -587,7 +587,7 @@ def _of_jobs(state: State, view: ClusterView) -> Iterator[Problem]:
         if service is None or not service.schedule or not is_wanted(state, view, slot):
             continue
         if runs and (last := runs[-1]).result is not RunResult.SUCCEEDED:
-            title, cause = f"the job {state.name}/{service.name} failed", f"its last run: {describe(last.reason)}"
+            title, cause = f"the job {state.name}/{service.name} failed", f"its last run: {last.reason}"
             has_logs = last.result is RunResult.FAILED
             fix = _read_logs(state, service.name) if has_logs else shell_command("run: gary status {}", state.name)
             yield Problem("", ProblemCode.JOB_FAILED, cause, fix, title, service.name)
@@ -598,4 +598,4 @@ def _of_updates(state: State) -> Iterator[Problem]:
     causes |= {name: f"Gary rolled it back. {each.reason}" for name, each in state.updates.rolled_back.items()}
     for name in sorted(causes.keys() & state.services.keys()):
         title = f"the update of {state.name}/{name} failed"
-        yield Problem("", ProblemCode.UPDATE_FAILED, describe(causes[name]), _read_logs(state, name), title, name)
+        yield Problem("", ProblemCode.UPDATE_FAILED, causes[name], _read_logs(state, name), title, name)

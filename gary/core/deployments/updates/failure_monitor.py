@@ -25,9 +25,8 @@ from gary.core.deployments.updates.choose_settings import is_monitored, wanted_f
 from gary.core.deployments.updates.replica_order import delay_s
 from gary.core.deployments.updates.update_records import UpdateStage, UpdateStatus
 from gary.core.deployments.updates.update_verdict import is_rolling, update_status_for, watch_s
-from gary.model import frozen_text
 from gary.model.identity import Generation, Slot
-from gary.model.reasons import ReasonCode
+from gary.model.reasons import UNHEALTHY, ReasonCode
 
 RECOVERY_S = 30.0
 """After a crash has failed an update, the container must be healthy for at least this long."""
@@ -157,7 +156,7 @@ def _over(status: UpdateStatus) -> UpdateStatus:
 def _failure(stated: Promise, restart_state: RestartState) -> str:
     """Return why the updated slot counts as failed, or an empty string. An engine outage does not count."""
     if stated.is_slow_to_start:
-        return frozen_text.UNHEALTHY  # The container keeps running, unless the file asks for a rollback.
+        return UNHEALTHY.text  # The container keeps running, unless the file asks for a rollback.
     if stated.state is PromiseState.FAILING and not stated.reason_code.is_by_operator:
-        return restart_state.reason or (stated.reason if stated.reason_code is ReasonCode.UNHEALTHY else "")
+        return restart_state.reason.text or (stated.reason.text if stated.reason_code is ReasonCode.UNHEALTHY else "")
     return ""

@@ -18,7 +18,7 @@ from gary.core.deployments.updates import replica_order
 from gary.core.deployments.updates.choose_settings import wanted_fingerprint
 from gary.core.deployments.updates.failure_monitor import UpdateMonitor
 from gary.model.identity import Slot
-from gary.model.reasons import update_waiting
+from gary.model.reasons import NONE, Reason, update_waiting
 from gary.runtime.base import Container, ContainerState
 from gary.spec import RuntimeName, Service
 
@@ -34,10 +34,10 @@ class UpdateDelay:
     progress message for an update that is going well.
     """
 
-    reason: str = ""
+    reason: Reason = NONE
     is_local: bool = False
-    note: str = ""
-    waiting: str = ""
+    note: Reason = NONE
+    waiting: Reason = NONE
     """The dependency or the delay that the update waits for before it begins."""
 
 
@@ -70,8 +70,8 @@ class Replacements:
             self._restart_states[place] = RestartState(retry_at_s=now + LOOK_AGAIN_S)
             return
         restart_state = self._restart_states[place]
-        self._restart_states[place] = failed(restart_state, service.restart, error, now)
-        if restart_state.reason != error:
+        self._restart_states[place] = failed(restart_state, service.restart, Reason(error), now)
+        if restart_state.reason.text != error:
             self._node.events.tell("container", error, deployment=state.name, slot=slot)
 
     def end(self, state: State, slot: Slot) -> None:
@@ -108,14 +108,14 @@ class Replacements:
             return UpdateDelay()
         if away_since is None and (successor.failures or not successor.retry_at_s):
             if successor.failures >= FAILURES_TO_FAIL:
-                self._monitor.replacement_failed(slot, successor.reason)
+                self._monitor.replacement_failed(slot, successor.reason.text)
             # The ports in use are known only after the container has been created.
-            return UpdateDelay(successor.reason if successor.failures >= FAILURES_TO_FAIL else "")
+            return UpdateDelay(successor.reason if successor.failures >= FAILURES_TO_FAIL else NONE)
         room, taken = self._node.advertising.room(), self._ports_of_others(before, after, running)
         missing = replica_order.obstacle(before, after, room, taken)
         if missing is not None:
             # If the slot has already failed on another host, do not offer it again: the old container stays here.
-            return UpdateDelay(missing, is_local=not state.failed_at(slot))
+            return UpdateDelay(Reason(missing), is_local=not state.failed_at(slot))
         is_created = slot not in self.creating and any(c.labels.fingerprint == fingerprint for c in present)
         return None if is_created else UpdateDelay()
 
@@ -124,10 +124,10 @@ class Replacements:
         if found.code is not ObstacleCode.CONTENT:
             return UpdateDelay(found.reason, is_local=found.may_move)
         if not found.is_failing:
-            return UpdateDelay(note=update_waiting(found.reason)[:REASON_LENGTH_MAX])
+            return UpdateDelay(note=update_waiting(found.reason).shortened(REASON_LENGTH_MAX))
         is_local = found.may_move and not state.failed_at(slot)
         if not is_local:
-            self._monitor.replacement_failed(slot, found.reason)
+            self._monitor.replacement_failed(slot, found.reason.text)
         return UpdateDelay(found.reason, is_local=is_local)
 
     def _ports_of_others(self, before: Service, after: Service, running: Sequence[Container]) -> set[int]:

@@ -53,12 +53,12 @@ from gary.core.deployments.updates.replica_order import waits_for
 from gary.core.deployments.updates.start_first import StartFirst, lack_of_memory, unfinished_switch
 from gary.core.deployments.volumes.data_check import misplaced_data
 from gary.model.identity import DeploymentId, Slot, service_of
-from gary.model.reasons import ReasonCode, not_updated, update_waiting, waiting_for
+from gary.model.reasons import NONE, Reason, ReasonCode, not_updated, update_waiting
 from gary.runtime.base import Container, ContainerState
 
 SLOW_STOP_S = 1.5
 """If the old container takes longer than this to stop, the slot's status reports that it is stopping."""
-_STARTING_FIRST = "starting the new container before stopping the old one"
+_STARTING_FIRST = Reason("starting the new container before stopping the old one")
 
 
 class SlotUpdater:
@@ -145,7 +145,7 @@ class SlotUpdater:
         self._monitor.fell_back(state, slot)
         message = "the new container has stopped working, so the old one serves again"
         self._node.events.tell("container", message, deployment=state.name, slot=slot)
-        return replace(promise, generation=status.replaces, state=PromiseState.HEALTHY, yielding=False, reason="")
+        return replace(promise, generation=status.replaces, state=PromiseState.HEALTHY, yielding=False, reason=NONE)
 
     def advance(
         self, state: State, view: ClusterView, promise: Promise, containers: Containers, now: float, wake_up: WakeUp
@@ -160,10 +160,10 @@ class SlotUpdater:
         if not self._may_update(state, view, promise, engine_down_since(self._node, state, promise), now):
             return None
         waiting = "" if promise.slot in self._start_first else awaited_before_update(state, view, promise.slot)
-        if not waiting and self._monitor.delays(state, view, promise, now, wake_up):
-            waiting = waiting_for("the delay between replica updates to pass")
         if waiting:
-            return UpdateDelay(waiting=waiting)
+            return UpdateDelay(waiting=update_waiting(Reason(waiting, ReasonCode.WAITING_FOR_SLOT)))
+        if self._monitor.delays(state, view, promise, now, wake_up):
+            return UpdateDelay(waiting=Reason("the update is waiting for the delay between replica updates to pass"))
         return self._moved(state, view, promise, containers, now, wake_up)
 
     def _may_update(
@@ -189,13 +189,14 @@ class SlotUpdater:
         is_running = container is not None and container.state is ContainerState.RUNNING
         service = state.services[service_of(slot)]
         if is_running and (data := misplaced_data(self._node, self._id, state, slot, service)):
-            return UpdateDelay(data.reason) if data.is_failing else UpdateDelay(waiting=data.reason)
+            reason = Reason(data.reason)
+            return UpdateDelay(reason) if data.is_failing else UpdateDelay(waiting=update_waiting(reason))
         if slot not in self._start_first and (
             delay := self._replacements.delay(state, containers, promise, now, wake_up)
         ):
             return delay
         if elsewhere := reason_not_to_start(state, view, promise):
-            return UpdateDelay(elsewhere.reason)
+            return UpdateDelay(Reason(elsewhere.reason))
         is_serving = promise.is_working and not self._restart_states.get(slot, RestartState()).completed
         if is_serving and starts_first(state, promise):
             if container is not None and container.anonymous_volumes:
@@ -233,21 +234,21 @@ class SlotUpdater:
         if slot not in self._start_first:
             self._node.advertising.reservations.invalidate(self._id)
         new, restart_state = self._start_first.observe(state, promise, present, now, wake_up)
-        observed = outcome(replace(promise, state=PromiseState.STARTING, reason=""), new, restart_state, now)
+        observed = outcome(replace(promise, state=PromiseState.STARTING, reason=NONE), new, restart_state, now)
         if observed.reason_code is ReasonCode.PAUSED:
-            return UpdateDelay(note="the new container is paused")
+            return UpdateDelay(note=Reason("the new container is paused"))
         if observed.state is PromiseState.FAILING:
-            self._monitor.replacement_failed(slot, observed.reason)
-            return UpdateDelay(f"the new container is failing: {observed.reason}")
+            self._monitor.replacement_failed(slot, observed.reason.text)
+            return UpdateDelay(Reason(f"the new container is failing: {observed.reason}"))
         is_connected = new is not None and not self._operations.attachments(state, slot, service).outdates(new)
         is_changing = slot in self._operations.busy or new in self._node.engines.exited(self._id)
         if observed.state is not PromiseState.HEALTHY or not is_connected or is_changing:
-            return UpdateDelay(note="" if restart_state.failures >= FAILURES_TO_FAIL else _STARTING_FIRST)
+            return UpdateDelay(note=NONE if restart_state.failures >= FAILURES_TO_FAIL else _STARTING_FIRST)
         if not restart_state.completed and now < (
             at_s := restart_state.well_since_s + self._monitor.proof_s(state, slot)
         ):
             wake_up.by(at_s)
-            return UpdateDelay("the new container has crashed, and gets no traffic until it has run for longer")
+            return UpdateDelay(Reason("the new container has crashed, and gets no traffic until it has run for longer"))
         moved = self._updated(state, promise, None, now)
         self._restart_states[slot] = restart_state
         return replace(moved, state=observed.state, once_healthy=True, reason=observed.reason)
@@ -269,7 +270,7 @@ class SlotUpdater:
             state=PromiseState.STARTING,
             once_healthy=is_same and promise.once_healthy,
             yielding=False,
-            reason="",
+            reason=NONE,
         )
 
     def slow_stop_reason(
@@ -374,7 +375,7 @@ def with_update_delay(promise: Promise, stated: Promise, delay: UpdateDelay) -> 
     healthy. Until then the first reason is kept, because each new reason would be a write to the document.
     """
     if delay.waiting:
-        return replace(stated, reason=update_waiting(delay.waiting))
+        return replace(stated, reason=delay.waiting)
     reason = stated.reason
     if delay.note:
         reason = delay.note

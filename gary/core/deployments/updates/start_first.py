@@ -32,6 +32,7 @@ from gary.core.deployments.updates.update_verdict import without_early_finish
 from gary.core.host.memory_room import MIB, MemoryNeed
 from gary.core.host.resources import AvailableResources
 from gary.model.identity import Generation, NodeId, Slot, service_of
+from gary.model.reasons import Reason
 from gary.runtime.base import Container, ContainerState
 
 
@@ -82,7 +83,7 @@ class StartFirst:
             known = new.restart_state
             seen = without_early_finish(state, promise, observe(known, container, wanted.service.restart, now))
             if has_crashed(known, seen, container):
-                self._crashes.count(state, slot, wanted.fingerprint, known, seen.reason, now)
+                self._crashes.count(state, slot, wanted.fingerprint, known, seen.reason.text, now)
             new.restart_state = seen
         for at_s in (
             settles_at_s(new.restart_state) if new.restart_state.running else math.inf,
@@ -115,7 +116,7 @@ class StartFirst:
         """Record the result of a container operation. Return whether it concerned a new start-first container."""
         new = self._operated.pop(slot, None)
         if new is not None and error:
-            new.restart_state = failed(new.restart_state, new.wanted.service.restart, error, now)
+            new.restart_state = failed(new.restart_state, new.wanted.service.restart, Reason(error), now)
         return new is not None
 
 

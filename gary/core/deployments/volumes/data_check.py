@@ -17,6 +17,10 @@ from gary.spec.caches import has_only_anonymous_data
 from gary.text.shell_commands import shell_command
 
 
+class LostData(MissingContent):
+    """This host no longer has a volume or directory that it had for the container."""
+
+
 def missing_data(
     here: MemberNode,
     id: DeploymentId,

@@ -24,6 +24,7 @@ from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode, MissingContent
 from gary.core.deployments.replication.ignored_directories import IgnoredDirectories
 from gary.core.deployments.volumes.anonymous_volumes import WATCH_S, WriteWatch
+from gary.core.deployments.volumes.data_check import LostData
 from gary.core.deployments.volumes.data_findings import DataFinding
 from gary.core.deployments.volumes.home_nodes import home_of
 from gary.core.deployments.volumes.watched_data import (
@@ -40,7 +41,6 @@ from gary.core.tasks import Future
 from gary.core.volumes.known_directories import Change, KnownDirectory, compare, key_of, record_of
 from gary.model.identity import Claim, DeploymentId, Slot
 from gary.model.problem_codes import ProblemCode
-from gary.model.reasons import DATA_MISSING
 from gary.runtime.base import ContainerState
 from gary.spec import Service
 from gary.text.shell_commands import shell_command
@@ -103,10 +103,14 @@ class DataGate:
 
     def lack(self, slot: Slot, service: Service) -> MissingContent | None:
         """Return the data that the last look has not found for a container, if any."""
+        lack = self._lack(slot, service)
+        return lack and LostData(f"needs its data: {lack.reason}", lack.is_failing)
+
+    def _lack(self, slot: Slot, service: Service) -> MissingContent | None:
         for mount, seen in self._missing.items():
             if needs(self._sync.state, slot, service, mount):
                 is_certain = not self._is_outdated and seen.contents not in (Contents.CHANGING, Contents.SILENT)
-                return MissingContent(DATA_MISSING + _describe_missing(mount, seen), is_failing=is_certain)
+                return MissingContent(_describe_missing(mount, seen), is_failing=is_certain)
         return None
 
     def has_volumes(self, slot: Slot, service: Service) -> bool:
@@ -132,8 +136,8 @@ class DataGate:
                 self._required.remove(mount)
             if error is not None:
                 refused(error)
-            elif lack := next(filter(None, map(self.lack, services, services.values())), None):
-                refused(lack.reason.removeprefix(DATA_MISSING))
+            elif lack := next(filter(None, map(self._lack, services, services.values())), None):
+                refused(lack.reason)
             else:
                 passed()
 

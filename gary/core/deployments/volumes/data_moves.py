@@ -35,6 +35,7 @@ from gary.core.deployments.volumes.home_nodes import home_of
 from gary.core.deployments.volumes.move_records import DataMove, MoveResult, MoveStage
 from gary.core.deployments.volumes.volume_locations import overlaps
 from gary.model.identity import NodeId, Slot
+from gary.model.reasons import NO_LEASE, plain
 from gary.spec import Service, sources
 from gary.spec.host_data import source_of
 from gary.volumes.base import DataKind, DataMount
@@ -127,7 +128,8 @@ def moved_sources(state: State, move: DataMove, slot: Slot) -> tuple[str, ...]:
 
 def as_paused(promise: Promise, boot_epoch: int, reason: str) -> Promise:
     """Return the promise of a paused slot. It gets no traffic, and no other node takes it."""
-    return replace(promise, boot_epoch=boot_epoch, state=PromiseState.STARTING, yielding=False, reason=reason)
+    stated = NO_LEASE if reason == NO_LEASE.text else plain(reason)
+    return replace(promise, boot_epoch=boot_epoch, state=PromiseState.STARTING, yielding=False, reason=stated)
 
 
 def awaits_switch(state: State, node: NodeId, slot: Slot) -> bool:

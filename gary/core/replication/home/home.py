@@ -116,7 +116,7 @@ class Home:
             return ""
         disk_error = group.here.write_queue.failure and f"cannot write to disk: {group.here.write_queue.failure}"
         cause = self.failure() or disk_error or self._lease.error
-        return f"fenced: {cause}" if cause else NO_LEASE
+        return f"fenced: {cause}" if cause else NO_LEASE.text
 
     def failure(self) -> str:
         """Return why this host cannot serve the group's data, or an empty string."""

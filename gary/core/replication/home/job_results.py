@@ -26,7 +26,7 @@ from gary.core.replication.home.home import Home
 from gary.core.replication.participant import Participant
 from gary.core.replication.store.history import before_jobs, is_former
 from gary.model.identity import NodeId, Slot, is_one_off, service_of
-from gary.model.reasons import NOT_COPIED, ReasonCode
+from gary.model.reasons import ReasonCode
 from gary.runtime.base import Container, ContainerState
 
 RESEND_S = 1.0
@@ -117,7 +117,9 @@ class JobResults:
         if is_overdue:
             return UncopiedResult(f"its writes to {name} may be lost, because {name} is down", is_in_doubt=True)
         if request.answer is Kind.STALLED:
-            reason = f"{NOT_COPIED}no holder can take a copy of {name}, so a failover would lose the result"
+            reason = (
+                f"finished, but not copied: no holder can take a copy of {name}, so a failover would lose the result"
+            )
             return UncopiedResult(reason, is_stalled=True)
         is_slow = request.heard_at >= max(request.began_at + PATIENCE_S, group.now - 2 * RESEND_S)
         return UncopiedResult(f"finished; copying the data of {name}", is_slow=is_slow)

@@ -124,7 +124,7 @@ class Receiver:
         """Return why this host cannot connect the services or get their images, or an empty string."""
         here, deployment = self._node, self.deployment
         for service in self._services(move):
-            if reason := reason_to_decline(deployment.id, here, deployment.state, service, is_bound=True):
+            if reason := reason_to_decline(deployment.id, here, deployment.state, service, is_bound=True).text:
                 return reason
             if (missing := here.supply.lack(deployment.id, service)) is not None and missing.is_failing:
                 return missing.reason

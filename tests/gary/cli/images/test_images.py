@@ -244,7 +244,8 @@ def test_a_deploy_waits_for_a_late_pin_and_its_copies_but_not_for_ever(
 
 @pytest.mark.parametrize("content", ["image nginx", "path site"])
 def test_an_update_that_waits_for_its_image_is_not_stuck(content: str) -> None:
-    slot = a_slot("web/1", "healthy", current=False, reason=f"before its update it waits for the {content}")
+    reason = f"the update is waiting for the {content}"
+    slot = a_slot("web/1", "healthy", current=False, reason=reason, reason_code="waiting_for_content")
     watch = DeployWatch(1, 300, 0)
     assert {watch.judge(a_status("updating", slot), now) for now in (0, 100)} == {Progress.GOING_ON}
 

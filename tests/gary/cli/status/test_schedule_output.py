@@ -21,7 +21,7 @@ def shown(*jobs: object) -> list[str]:
 
 
 def test_each_job_says_when_it_runs_next_or_why_it_does_not() -> None:
-    late = JOB | {"is_late": True, "waiting": "it waits for db/1 to start"}
+    late = JOB | {"is_late": True, "waiting": "waiting for db/1 to start"}
     assert shown() == []
     assert shown(JOB, JOB | {"next_at": None}, late) == [
         "Schedules",
@@ -33,7 +33,7 @@ def test_each_job_says_when_it_runs_next_or_why_it_does_not() -> None:
 
 def test_runs_show_their_result_duration_and_reason() -> None:
     run = {"slot": "report/1", "node_name": "n1", "scheduled_at": AT, "started_at": AT, "ended_at": None, "reason": ""}
-    failed = run | {"result": "failed", "ended_at": AT + 119.9, "reason": "the container ended with code 3"}
+    failed = run | {"result": "failed", "ended_at": AT + 119.9, "reason": "the container exited with code 3"}
     assert shown(JOB | {"runs": [run | {"result": "running"}, failed]})[-2:] == [
         f"report/1 {local_time(AT)} running n1",
         f"report/1 {local_time(AT)} failed 1 min 59 s n1 the container exited with code 3",

@@ -528,7 +528,7 @@ def test_a_promise_stays_healthy_without_its_engine_while_the_process_is_alive(
     member.deployment.evaluate(member.now)
     (stated,) = member.deployment.state.promises_of(A)
     assert (stated.state, stated.yielding) == (state, yields)
-    assert stated.reason.startswith(ENGINE_NOT_RESPONDING)
+    assert stated.reason.text.startswith(ENGINE_NOT_RESPONDING)
 
 
 # Services with data

@@ -20,6 +20,7 @@ from gary.core.deployments.documents.membership_proofs import proofs_of_instance
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
 from gary.model.identity import Claim, Generation
+from gary.model.reasons import Reason
 from gary.spec import Mount, MountType, Partition, encode, fingerprint
 from tests.gary.facts import G1, G2, G3, INSTANCE, A, B, C, Copy, merge_all, promise, service, spec, state
 
@@ -161,12 +162,14 @@ def draft_with_every_fact(copy: Copy) -> Draft:
     draft.deploy(Generation(INSTANCE, 7, copy.node), spec(service(replicas=3)))
     draft.stay(copy.node)
     draft.invite(C)
-    draft.promise(promise(copy.node, generation=Generation(INSTANCE, 7, copy.node), once_healthy=True, reason="x"))
+    draft.promise(
+        promise(copy.node, generation=Generation(INSTANCE, 7, copy.node), once_healthy=True, reason=Reason("x"))
+    )
     draft.record_failure(G2, "web/1")
     draft.call(C)
     draft.call("")
     draft.release(C, "web/2")
-    draft.end(TerminalStatus(copy.node, "web/3", 7, "container", "it fails"))
+    draft.end(TerminalStatus(copy.node, "web/3", 7, "container", Reason("it fails")))
     draft.grant(INSTANCE, KEY, VERIFICATION_SECRET)
     draft.revoke(INSTANCE, b"r" * 32)
     return draft
@@ -181,11 +184,11 @@ def test_facts_written_by_a_draft_are_accepted_and_read_back_by_other_nodes() ->
     assert doc_state == mine.state
     assert doc_state.specs == {generation: spec(service(replicas=3))}
     assert doc_state.members == {A: DocumentMember(MemberRole.MEMBER, A), C: DocumentMember(MemberRole.INVITED, A)}
-    assert doc_state.promises == (promise(A, generation=generation, once_healthy=True, reason="x"),)
+    assert doc_state.promises == (promise(A, generation=generation, once_healthy=True, reason=Reason("x")),)
     assert doc_state.verdicts == {(G2, A, "web/1")}
     assert doc_state.calling == {C: A, "": A}
     assert doc_state.releases == {(C, "web/2")}
-    assert doc_state.endings == (TerminalStatus(A, "web/3", 7, "container", "it fails"),)
+    assert doc_state.endings == (TerminalStatus(A, "web/3", 7, "container", Reason("it fails")),)
     assert doc_state.operators == {KEY: Grant(True, A, VERIFICATION_SECRET)}
     assert doc_state.grants[INSTANCE, b"r" * 32] == Grant(False, A, b"")
     assert doc_state.malformed == 0
@@ -229,9 +232,9 @@ def test_writing_the_same_facts_again_creates_no_change() -> None:
 def test_a_long_reason_is_truncated() -> None:
     copy = Copy(A)
     draft = copy.draft()
-    draft.promise(promise(A, reason="r" * 10_000))
+    draft.promise(promise(A, reason=Reason("r" * 10_000)))
     copy.write(draft)
-    assert len(copy.state.promises[0].reason) == 300
+    assert len(copy.state.promises[0].reason.text) == 300
 
 
 def test_documents_that_were_created_independently_merge() -> None:
@@ -291,7 +294,7 @@ def test_a_member_that_rejoins_can_claim_the_same_slot_again() -> None:
 # Malformed entries
 
 NESTED = b"\x91" * 1000 + b"\xc0"
-PROMISE_FIELDS = [3, str(G1), 1, "healthy", True, False, [B], "why", {}]
+PROMISE_FIELDS = [3, str(G1), 1, "healthy", True, False, [B], {"text": "why", "code": "other"}, {}]
 plain = st.recursive(
     st.one_of(
         st.none(), st.booleans(), st.integers(-(2**40), 2**40), st.floats(), st.text(max_size=5), st.binary(max_size=5)
@@ -442,7 +445,7 @@ def test_the_latest_terminal_status_decides_whether_a_slot_has_completed() -> No
     done = TerminalStatus(A, "web/1", 1, fingerprint(service()))
     assert state(endings=(done,)).has_completed("web/1", B)
     assert not state(endings=(done,)).has_completed("web/2", B)
-    assert not state(endings=(replace(done, reason="it fails"),)).has_completed("web/1", B)
+    assert not state(endings=(replace(done, reason=Reason("it fails")),)).has_completed("web/1", B)
     assert not state(endings=(replace(done, node=B, turn=2, fingerprint=""), done)).has_completed("web/1", C)
     assert not state(endings=(done,), specs={G1: spec(service(image="shop/web:2"))}).has_completed("web/1", B)
 

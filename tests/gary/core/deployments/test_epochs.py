@@ -29,6 +29,7 @@ from gary.core.deployments.documents.members import MemberRole
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.scheduling.assignment import assignments
 from gary.model.identity import Generation, NodeId, rendezvous
+from gary.model.reasons import Reason
 from gary.spec import Partition, fingerprint
 from tests.gary.epochs import begin, follow, hear, meet, write
 from tests.gary.facts import G1, G2, INSTANCE, NODES, A, B, C, Copy, D, promise, service, spec, state, view
@@ -154,7 +155,7 @@ def test_a_new_epoch_changes_no_relevant_state_on_any_member() -> None:
 def test_the_history_is_dropped() -> None:
     one, *others = deployment(A, B, C)
     for number in range(300):
-        failing = promise(A, "web/1", state=PromiseState.FAILING, reason=f"exit code {number * 7919}")
+        failing = promise(A, "web/1", state=PromiseState.FAILING, reason=Reason(f"exit code {number * 7919}"))
         write(one, lambda draft, failing=failing: draft.promise(failing))  # type: ignore[misc]
     meet(one, *others)
     size = len(one.document.replica.save())

@@ -21,6 +21,7 @@ from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.scheduling.assignment import assignments, reason_to_withdraw
 from gary.core.messaging.messages import Acceptance, CallForVolunteers, Invitation
 from gary.model.identity import NodeId
+from gary.model.reasons import Reason
 from gary.runtime.base import Container, ContainerState, Labels
 from tests.gary.facts import G1, G2, INSTANCE, A, B, C, Copy, promise, service, spec, view
 from tests.gary.members import ID, group, later, talk
@@ -39,7 +40,7 @@ _roles = st.sampled_from(["member", "archivist"])
 
 
 def _promise(state: str, extra_fields: list[Any]) -> bytes:
-    packed: bytes = msgpack.packb([1, str(G1), 1, state, True, False, [], "", {"later": extra_fields}])
+    packed: bytes = msgpack.packb([1, str(G1), 1, state, True, False, [], {}, {"later": extra_fields}])
     return packed
 
 
@@ -113,7 +114,7 @@ def test_a_promise_in_an_unknown_state_holds_its_slot_but_makes_no_rival_withdra
     copy.write_raw("promises", f"{A}/web/1", _promise("paused", []))
     (stored,) = copy.state.promises
     assert stored.state is PromiseState.UNFAMILIAR
-    assert "paused" in stored.reason
+    assert "paused" in stored.reason.text
     slot = assignments(copy.state, view(B, (A, B)))["web/1"]
     assert not slot.is_needed
     rival = promise(B, lamport=2)
@@ -125,11 +126,11 @@ def test_a_downgraded_node_preserves_the_unknown_fields_of_its_promise() -> None
     copy.write_raw("promises", f"{A}/web/1", _promise("healthy", [{"home": A}, 7]))
     (stored,) = copy.state.promises
     draft = copy.draft()
-    draft.promise(replace(stored, state=PromiseState.FAILING, reason="it fails"))
+    draft.promise(replace(stored, state=PromiseState.FAILING, reason=Reason("it fails")))
     copy.write(draft)
     raw = copy.document.replica.get("promises", f"{A}/web/1")
     assert raw is not None
-    assert msgpack.unpackb(raw)[7:] == ["it fails", {"later": [{"home": A}, 7]}]
+    assert msgpack.unpackb(raw)[7:] == [{"text": "it fails", "code": "other"}, {"later": [{"home": A}, 7]}]
 
 
 def test_a_fact_of_an_unknown_kind_can_be_written_only_by_the_node_that_it_names() -> None:

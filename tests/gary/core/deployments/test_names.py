@@ -13,7 +13,7 @@ from gary.core.deployments.containers.exit_records import TerminalStatus
 from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.networks.addresses import SharedEndpoint
 from gary.core.deployments.networks.per_client_dns import OWN_NAME_ADDRESSES_MAX
-from gary.model.frozen_text import COMPLETED, PAUSED, STARTED, UNHEALTHY
+from gary.model.reasons import COMPLETED, NONE, PAUSED, STARTED, UNHEALTHY, Reason
 from gary.network.base import LABEL_LENGTH_MAX, default_host_name
 from gary.spec import Service, fingerprint
 from gary.spec.limits import NAME
@@ -58,17 +58,17 @@ def test_a_name_that_is_too_long_for_dns_is_left_out_and_the_reverse_name_still_
 @pytest.mark.parametrize(
     ("state", "reason", "is_reached"),
     [
-        (PromiseState.STARTING, "", True),
+        (PromiseState.STARTING, NONE, True),
         (PromiseState.STARTING, STARTED, True),
         (PromiseState.FAILING, UNHEALTHY, True),
-        (PromiseState.STARTING, "it waits for db to be healthy", False),
+        (PromiseState.STARTING, Reason("waiting for db to be healthy"), False),
         (PromiseState.FAILING, PAUSED, False),
         (PromiseState.HEALTHY, COMPLETED, False),
-        (PromiseState.WITHDRAWN, "", False),
+        (PromiseState.WITHDRAWN, NONE, False),
     ],
 )
 def test_without_a_healthy_replica_names_lead_to_those_that_run_and_ingress_refuses(
-    state: PromiseState, reason: str, is_reached: bool
+    state: PromiseState, reason: Reason, is_reached: bool
 ) -> None:
     services = service("web", ingress=(Port(80, host=8080),)), service("peer", endpoint_mode=EndpointMode.DNSRR)
     host = running(*services, slots=("web/1", "peer/1"))
@@ -85,7 +85,10 @@ def test_a_replica_that_failed_permanently_does_not_count_as_starting() -> None:
     web = service("web")
     host = running(web, slots=("web/1",))
     host.promise("web/1", PromiseState.FAILING)
-    write(host.copy, lambda draft: draft.end(TerminalStatus(A, "web/1", 1, fingerprint(web), "it ended with code 1")))
+    write(
+        host.copy,
+        lambda draft: draft.end(TerminalStatus(A, "web/1", 1, fingerprint(web), Reason("it ended with code 1"))),
+    )
     assert host.network().virtual[0].replicas == ()
 
 

@@ -17,7 +17,7 @@ from gary.core.deployments.networks.attachments import NetworkAttachments
 from gary.core.deployments.node_interface import MissingContent
 from gary.core.deployments.volumes.move_records import DataMove, MoveStage
 from gary.core.deployments.volumes.take_over_records import TakeOver
-from gary.model.reasons import waiting_for
+from gary.model.reasons import Reason, ReasonCode, waiting_for
 from gary.spec import Condition, Dependency, Mount, MountType, Partition, Service, Spec
 from gary.spec.hooks import hook_name
 from tests.simulations.support import cluster_of
@@ -82,61 +82,66 @@ def with_arriving_data(facts):
     facts.state = replace(facts.state, sends=(move,))
 
 
+def expected(code: Code, text: str, **grades: bool) -> Obstacle:
+    reason = Reason(text, ReasonCode.WAITING_FOR_SLOT) if code is Code.DEPENDENCY else Reason(text)
+    return Obstacle(code, reason, **grades)
+
+
 def hidden(code, reason):
-    return Obstacle(code, reason, is_shown=False)
+    return expected(code, reason, is_shown=False)
 
 
-AWAITS_CERTIFICATE = Obstacle(
+AWAITS_CERTIFICATE = expected(
     Code.ON_HOLD, waiting_for("other nodes to accept this node's certificate; see 'gary doctor'")
 )
-REFUSED_ON_HOLD = Obstacle(Code.ON_HOLD, ON_HOLD, is_failing=True)
+REFUSED_ON_HOLD = expected(Code.ON_HOLD, ON_HOLD, is_failing=True)
 NOT_ISOLATED = "it has the settings of the original, and the duplicate is no longer isolated"
 CONDITIONS = {
     "the engine is down": (
         given(is_engine_down=True),
-        {LAUNCH: Obstacle(Code.ENGINE_DOWN, "the container engine is down", is_failing=True)},
+        {LAUNCH: expected(Code.ENGINE_DOWN, "the container engine is down", is_failing=True)},
     ),
     "the isolation has ended": (
         lambda facts: vars(facts).update(service=replace(facts.service, is_isolated=True)),
-        {LAUNCH: Obstacle(Code.NOT_ISOLATED, NOT_ISOLATED, is_failing=True)},
+        {LAUNCH: expected(Code.NOT_ISOLATED, NOT_ISOLATED, is_failing=True)},
     ),
     "the host declines": (
         given(objection="no"),
-        {LAUNCH | Purpose.UPDATE | Purpose.KEEP: Obstacle(Code.DECLINED, "no", may_move=True)},
+        {LAUNCH | Purpose.UPDATE | Purpose.KEEP: expected(Code.DECLINED, "no", may_move=True)},
     ),
     "the host lacks an address": (
         given(missing_address="gone"),
-        {Purpose.UPDATE: Obstacle(Code.DECLINED, "gone", may_move=True)},
+        {Purpose.UPDATE: expected(Code.DECLINED, "gone", may_move=True)},
     ),
     "the host lacks files": (
         given(missing_files="empty"),
-        {Purpose.UPDATE: Obstacle(Code.DECLINED, "empty", may_move=True)},
+        {Purpose.UPDATE: expected(Code.DECLINED, "empty", may_move=True)},
     ),
     "the hosts' files are not checked yet": (
         given(has_unchecked_files=True),
-        {Purpose.UPDATE: Obstacle(Code.CONTENT, waiting_for("a check of the hosts' files"))},
+        {Purpose.UPDATE: expected(Code.CONTENT, waiting_for("a check of the hosts' files"))},
     ),
     "its addresses are not checked yet": (
         given(has_unchecked_address=True),
-        {Purpose.UPDATE: Obstacle(Code.CONTENT, waiting_for("a check of the host's addresses"))},
+        {Purpose.UPDATE: expected(Code.CONTENT, waiting_for("a check of the host's addresses"))},
     ),
-    "no range is free": (given(range_conflict="taken"), {SLOT: Obstacle(Code.NO_RANGE, "taken", may_move=True)}),
+    "no range is free": (given(range_conflict="taken"), {SLOT: expected(Code.NO_RANGE, "taken", may_move=True)}),
     "no host has the image": (
         given(missing_content=MissingContent("gone", is_failing=True)),
         {
-            SLOT: Obstacle(Code.CONTENT, "gone", is_failing=True, may_move=True),
-            OTHER_STARTS | CREATE | Purpose.UPDATE: Obstacle(Code.CONTENT, "gone", is_failing=True),
+            SLOT: expected(Code.CONTENT, "gone", is_failing=True, may_move=True),
+            OTHER_STARTS | CREATE | Purpose.UPDATE: expected(Code.CONTENT, "gone", is_failing=True),
         },
     ),
     "this host cannot fetch the image": (
         given(missing_content=MissingContent("denied", is_failing=True, is_local=True)),
-        {LAUNCH | Purpose.UPDATE: Obstacle(Code.CONTENT, "denied", is_failing=True, may_move=True)},
+        {LAUNCH | Purpose.UPDATE: expected(Code.CONTENT, "denied", is_failing=True, may_move=True)},
     ),
     "the data is lost": (
         given(missing_data=MissingContent("lost", is_failing=True)),
         {
-            SLOT: Obstacle(Code.DATA, "lost", is_failing=True, may_move=True),
-            OTHER_STARTS: Obstacle(Code.DATA, "lost", is_failing=True),
+            SLOT: expected(Code.DATA, "lost", is_failing=True, may_move=True),
+            OTHER_STARTS: expected(Code.DATA, "lost", is_failing=True),
         },
     ),
     "the node is on hold": (
@@ -151,36 +156,36 @@ CONDITIONS = {
     "a refused member may run it": (
         given(is_unconfirmed=True),
         {
-            SLOT: Obstacle(
+            SLOT: expected(
                 Code.UNCONFIRMED, waiting_for("the upgrade of an older node, which may run it; see 'gary doctor'")
             )
         },
     ),
     "Compose still serves": (
         taking_over,
-        {SLOT | OTHER_STARTS: Obstacle(Code.TAKE_OVER, waiting_for("the take-over from Docker Compose: no answer"))},
+        {SLOT | OTHER_STARTS: expected(Code.TAKE_OVER, waiting_for("the take-over from Docker Compose: no answer"))},
     ),
     "a dependency has not started": (
         without_dependency,
-        {SLOT: Obstacle(Code.DEPENDENCY, waiting_for("cache/1 to start"))},
+        {SLOT: expected(Code.DEPENDENCY, waiting_for("cache/1 to start"))},
     ),
     "an old version uses a hook's data": (
         with_old_owner,
-        {SLOT: Obstacle(Code.DEPENDENCY, waiting_for("db/1 to stop"))},
+        {SLOT: expected(Code.DEPENDENCY, waiting_for("db/1 to stop"))},
     ),
-    "a dependency is returning": (given(returning_dependency="soon"), {SLOT: Obstacle(Code.DEPENDENCY, "soon")}),
-    "a network is full": (given(lack_of_address="full"), {Purpose.UPDATE: Obstacle(Code.NETWORK, "full")}),
+    "a dependency is returning": (given(returning_dependency="soon"), {SLOT: expected(Code.DEPENDENCY, "soon")}),
+    "a network is full": (given(lack_of_address="full"), {Purpose.UPDATE: expected(Code.NETWORK, "full")}),
     "it has no address yet": (
-        given(attached=NetworkAttachments(missing="address")),
-        {LAUNCH: Obstacle(Code.NETWORK, "address")},
+        given(attached=NetworkAttachments(missing=Reason("address"))),
+        {LAUNCH: expected(Code.NETWORK, "address")},
     ),
     "the image is on its way": (
         given(missing_content=MissingContent("pulling")),
-        {LAUNCH | Purpose.UPDATE: Obstacle(Code.CONTENT, "pulling")},
+        {LAUNCH | Purpose.UPDATE: Obstacle(Code.CONTENT, Reason("pulling", ReasonCode.WAITING_FOR_CONTENT))},
     ),
     "the data is on its way": (
         given(missing_data=MissingContent("opening")),
-        {SLOT | OTHER_STARTS: Obstacle(Code.DATA, "opening")},
+        {SLOT | OTHER_STARTS: expected(Code.DATA, "opening")},
     ),
     "the node is expelled": (
         given(is_expelled=True),

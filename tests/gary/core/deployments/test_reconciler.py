@@ -21,7 +21,8 @@ from gary.core.deployments.containers.restart_backoff import (
     settles_at_s,
 )
 from gary.core.deployments.documents.promises import Promise, PromiseState
-from gary.model.frozen_text import UNHEALTHY
+from gary.model import reasons
+from gary.model.reasons import NONE, UNHEALTHY, Reason
 from gary.runtime.base import Container, ContainerState, Health, Labels
 from gary.spec import Healthcheck, RestartCondition, RestartPolicy, Service
 from tests.gary.facts import G1, A, promise, service
@@ -225,7 +226,7 @@ class SlotSimulation:
                 return
             self.starts.append(self.now)
             if self.refuses:
-                self.restart_state = failed(self.restart_state, self.policy, "the engine refuses", self.now)
+                self.restart_state = failed(self.restart_state, self.policy, Reason("the engine refuses"), self.now)
             else:
                 health = Health.STARTING if self.checked else Health.NONE
                 self.container = container(started_at_s=self.now, health=health)
@@ -276,7 +277,7 @@ def test_a_container_with_a_check_is_healthy_when_the_check_passes() -> None:
         simulation.run(simulation.now + 60)
         assert simulation.states() == expected
     assert simulation.stated.once_healthy
-    assert simulation.stated.reason == ""
+    assert simulation.stated.reason == NONE
 
 
 @pytest.mark.long
@@ -333,7 +334,7 @@ def test_a_container_that_exits_at_once_backs_off_and_causes_few_writes(runs_for
     assert simulation.states()[-1] == "failing"
     assert simulation.stated.yielding
     assert not simulation.stated.once_healthy
-    assert simulation.stated.reason == "the container ended with code 1"
+    assert simulation.stated.reason == reasons.exited(1)
     assert len(simulation.starts) < 24 * 12 + 15
     gaps = [
         round(later - earlier - runs_for_s, 6)
@@ -347,7 +348,7 @@ def test_a_container_that_exits_at_once_backs_off_and_causes_few_writes(runs_for
 def test_a_refused_start_is_retried_with_backoff_and_the_promise_has_the_reason() -> None:
     simulation = SlotSimulation(refuses=True).run(24 * 3600)
     assert len(simulation.written) <= 3
-    assert (simulation.stated.state, simulation.stated.reason) == (PromiseState.FAILING, "the engine refuses")
+    assert (simulation.stated.state, simulation.stated.reason) == (PromiseState.FAILING, Reason("the engine refuses"))
     assert len(simulation.starts) < 24 * 12 + 15
 
 
@@ -451,7 +452,7 @@ def test_the_effect_of_an_exit_does_not_depend_on_earlier_observations(
 ) -> None:
     restart_state = RestartState()
     for _ in range(failures):
-        restart_state = failed(restart_state, policy, "it does not start", 0.0)
+        restart_state = failed(restart_state, policy, Reason("it does not start"), 0.0)
     running = container(started_at_s=1.0)
     exited = replace(running, state=EXITED, exit_code=1)
     seldom = often = observe(restart_state, running, policy, 0.0)
@@ -467,7 +468,7 @@ def test_on_failure_restarts_a_failed_container() -> None:
 
 def test_an_exit_is_counted_once_even_if_the_next_start_fails() -> None:
     exited = container(state=EXITED, exit_code=3, started_at_s=1.0)
-    refused = failed(observe(RestartState(), exited, ANY, 2.0), ANY, "the engine refuses", 3.0)
+    refused = failed(observe(RestartState(), exited, ANY, 2.0), ANY, Reason("the engine refuses"), 3.0)
     assert refused.failures == 2
     assert observe(refused, exited, ANY, 4.0) == refused
 
@@ -508,7 +509,9 @@ def test_a_completed_job_that_is_started_by_hand_is_no_longer_completed() -> Non
             st.one_of(st.none(), st.integers(0, 255)),
         ),
     ),
-    st.builds(RestartState, failures=st.integers(0, 5), completed=st.booleans(), reason=st.sampled_from(["", "bad"])),
+    st.builds(
+        RestartState, failures=st.integers(0, 5), completed=st.booleans(), reason=st.sampled_from([NONE, Reason("bad")])
+    ),
     st.builds(RestartPolicy, condition=st.sampled_from(list(RestartCondition)), attempts_max=st.integers(0, 3)),
 )
 def test_observing_is_idempotent(

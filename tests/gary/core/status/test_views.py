@@ -17,6 +17,7 @@ from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.status.problems import problems
 from gary.core.deployments.volumes.volume_locations import HomeRecord
 from gary.model.identity import NodeId
+from gary.model.reasons import exited
 from gary.protocol.reading import read_or_none
 from gary.protocol.replies.reports import ReportReply
 from gary.runtime.base import Container, ContainerState, Labels, PublishedPort
@@ -151,9 +152,7 @@ def test_a_missing_slot_shows_what_it_waits_for() -> None:
     def detail(doc_state: Any) -> str:
         return str(status_json.status(doc_state, view(), "id1", names, {})["missing"][0]["detail"])
 
-    assert detail(state(promise(A, state=FAILING, reason="the container ended with code 1"))) == (
-        "the container ended with code 1"
-    )
+    assert detail(state(promise(A, state=FAILING, reason=exited(1)))) == ("the container exited with code 1")
     assert detail(state()) == "looking for a node to run the replica"
     hold = {G1: spec(service(partition=Partition.HOLD))}
     reserved = state(promise(D), specs=hold, members=members(A, D))
@@ -200,7 +199,7 @@ def test_an_endpoint_bound_to_one_host_address_shows_that_address() -> None:
 
 def test_a_report_contains_the_local_state_of_its_node() -> None:
     restart_states = {
-        "web/1": RestartState(restarts=3, reason="the container ended with code 1"),
+        "web/1": RestartState(restarts=3, reason=exited(1)),
         "web/2": RestartState(),
     }
     built = report_json.report(
@@ -216,7 +215,7 @@ def test_a_report_contains_the_local_state_of_its_node() -> None:
     assert built == {
         "containers": [],
         "restarts": {"web/1": 3},
-        "reasons": {"web/1": "the container ended with code 1"},
+        "reasons": {"web/1": {"text": "the container exited with code 1", "code": "exited", "exit_code": 1}},
         "assessments": {f"{B}/web/1": "kept"},
         "declined": {"web/3": {"not enough CPU": 1}},
         "address": "10.0.0.1",
@@ -247,5 +246,5 @@ def test_empty_reports_are_tolerated() -> None:
 def test_a_process_replica_does_not_show_a_docker_outage_as_its_reason() -> None:
     services = spec(service("web"), service("worker", runtime=RuntimeName.PROCESS))
     both = state(promise(A, "web/1"), promise(A, "worker/1"), specs={G1: services})
-    status = status_json.status(both, view(), "id", str, {A: {"trouble": "its docker engine does not answer"}})
-    assert [slot["reason"] for slot in status["slots"]] == ["its docker engine does not answer", ""]
+    status = status_json.status(both, view(), "id", str, {A: {"engines_down": ["docker"]}})
+    assert [slot["reason"] for slot in status["slots"]] == ["the docker engine is not responding", ""]
