@@ -339,14 +339,23 @@ def read_shared_endpoints(key: str, raw: bytes) -> tuple[SharedEndpoint, ...]:
         return ()
     service, aliases, is_healthy, has_virtual, _breaks, application, host_name, boot_epoch, *more = unpack(raw)
     is_proxy, routing, is_preview, *_ = more
-    if not all(
-        name == "" or pattern.fullmatch(name) for name, pattern in ((application, NAME), (host_name, HOST_NAME))
-    ):
-        raise ValueError("invalid application name or hostname")
-    names = (_network_name(service), tuple(_network_name(alias) for alias in aliases))
-    container = (is_healthy is True, has_virtual is True, application, host_name.lower(), _count(boot_epoch))
-    for_proxies = (is_proxy is True, decode_routing(routing), is_preview is True)
-    return (SharedEndpoint(_node(node), _slot(slot), *names, *container, *for_proxies),)
+    if application != "" and not NAME.fullmatch(application):
+        raise ValueError("invalid application name")
+    endpoint = SharedEndpoint(
+        _node(node),
+        _slot(slot),
+        _network_name(service),
+        tuple(map(_network_name, aliases)),
+        is_healthy=is_healthy is True,
+        has_virtual=has_virtual is True,
+        application=application,
+        host_name="" if host_name == "" else _network_name(host_name).lower(),
+        boot_epoch=_count(boot_epoch),
+        is_proxy=is_proxy is True,
+        routing=decode_routing(routing),
+        is_preview=is_preview is True,
+    )
+    return (endpoint,)
 
 
 def _network_name(value: object) -> str:
