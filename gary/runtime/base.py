@@ -595,8 +595,13 @@ class LayeredRuntime(Protocol):
         Temporary files, logs and the ``ignored`` paths do not count. Raises ``OSError``.
         """
 
+
+@runtime_checkable
+class DatabaseRuntime(Protocol):
+    """Optional interface for a runtime that can list a container's own files. Test for it with ``isinstance``."""
+
     async def databases(self, container_id: str) -> tuple[Database, ...]:
-        """Return the databases that have files in the layer. Raises ``OSError`` or ``EngineUnavailable``."""
+        """Return the databases that have files outside the mounts. Raises ``OSError`` or ``EngineUnavailable``."""
 
 
 @runtime_checkable

@@ -141,7 +141,10 @@ def deploy(
         bool,
         typer.Option(
             "--new-data",
-            help="Create volumes and directories even if another host has that data, or is down and may have it.",
+            help=(
+                "Create volumes and directories even if another host has that data, or is down and may have it. "
+                "Replace containers even if they have a database outside their mounts."
+            ),
         ),
     ] = False,
     yes: Yes = False,

@@ -42,7 +42,8 @@ def remove(
     Each service is stopped after the services that depend on it have exited.
 
     Named volumes, bind mounts and replicated data are kept, and a later deploy continues with them. Replicated data
-    stays in Gary's own storage, where Docker Compose does not find it until you run 'gary export-data APP'.
+    stays in Gary's own storage, where Docker Compose does not find it until you run 'gary export-data APP'. As with
+    'docker compose down', the files outside the mounts are deleted, even those of a database.
 
     With --volumes, every host deletes the application's volumes, replicated data, snapshots and images, and a host that
     is down does so when it returns. That also works for an application that was removed earlier. Backups and bind
@@ -86,6 +87,8 @@ def _notes(app: str, answer: "RemoveReply") -> Iterator[str]:
     """Say where the data is, and how to reach what Docker Compose would not find."""
     for row in answer["kept_data"]:
         yield f"data kept on {row['node_name']}: {', '.join(row['names'])}"
+    for name in answer.get("deleted_data", ()):
+        yield f"data deleted with its container: {name}"
     export, hosts = shell_command("gary export-data {}", app), answer["data_hosts"]
     if answer["has_replicated_data"]:
         yield f"its replicated data is kept; before you use it with Docker Compose, run: {export}"

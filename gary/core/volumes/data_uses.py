@@ -41,8 +41,9 @@ class DataUses:
         uses = ((ends.get(salted_hash(id, name), 0.0), id) for id, ends in self._ends.items())
         return max((use for use in uses if use[0]), default=(0.0, ""))
 
-    def was_uploaded(self, id: DeploymentId, imprint: str) -> bool:
-        return salted_hash(id, imprint) in self._ends.get(id, {})
+    def was_uploaded(self, id: DeploymentId, hashed: str) -> bool:
+        """``hashed``: a content hash, salted with ``id``."""
+        return hashed in self._ends.get(id, {})
 
     def note(self, id: DeploymentId, names: Iterable[str], wall_s: float) -> list[Write]:
         """Record that the deployment has used ``names`` until now. Return the disk writes."""

@@ -30,6 +30,7 @@ from gary.runtime.base import (
     CheckedRuntime,
     ContainerRuntime,
     Database,
+    DatabaseRuntime,
     FreezingRuntime,
     LayeredRuntime,
     LogFileRuntime,
@@ -100,11 +101,9 @@ class HostResources:
     @fails_with(RuntimeFailure, OSError)
     async def find_databases(self, request: FindDatabases) -> dict[str, tuple[Database, ...]]:
         runtime = self._runtimes[request.runtime]
-        return (
-            {id: await runtime.databases(id) for id in request.container_ids}
-            if isinstance(runtime, LayeredRuntime)
-            else {}
-        )
+        if not isinstance(runtime, DatabaseRuntime):
+            return dict.fromkeys(request.container_ids, ())
+        return {id: await runtime.databases(id) for id in request.container_ids}
 
     @_handler
     async def freeze(self, request: FreezeContainer) -> bool:

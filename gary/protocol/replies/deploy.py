@@ -138,6 +138,7 @@ class RemoveReply(TypedDict):
     has_replicated_data: bool
     data_hosts: list[str]
     kept_data: list[KeptData]
+    deleted_data: NotRequired[list[str]]
 
 
 class GenerationOrigin(TypedDict):
@@ -217,6 +218,7 @@ class SearchPathsReply(TypedDict):
     lacking: list[bool]
     former: list[str]
     used: list[bool]
+    uploaded: list[bool]
     shared: list[str]
 
 

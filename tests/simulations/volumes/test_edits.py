@@ -257,9 +257,11 @@ def test_an_edit_arrives_in_the_unwritten_directory_of_a_removed_application(lef
     home(cluster).files.own[DATA] = left
     cluster.answer(cluster.hosts[0], "remove", {"app": "shop"})
     cluster.run(20.0)
-    answer = deploy(cluster, shop(beside("tree:2")))
+    refusal = cluster.deploy(cluster.hosts[0], shop(edited := beside("tree:2")), dry_run=True).error
+    assert ("would stay behind" in str(refusal)) is (left == expected)
+    assert cluster.deploy(cluster.hosts[0], shop(beside("tree:1")), dry_run=True).error is None
+    deploy(cluster, shop(edited, include_data=(edited.target,) if refusal else ()))
     assert on_disks(cluster) == [{DATA: expected}]
-    assert ("differs from your copy and is kept" in str(answer["warnings"])) is (left == expected)
 
 
 def test_a_replicated_directory_gets_edits_also_after_a_failover_until_it_is_written() -> None:

@@ -184,7 +184,7 @@ def test_a_deploy_after_a_removal_reuses_the_data(project: str) -> None:
     cluster.hosts[3].files.own[f"{project}/data"] = "tree:2"
     assert (
         f"an earlier deployment with this name left at {DATA}"
-        in deploy(cluster, shop(beside("tree:2", project=project)), at=3)["notes"][0]
+        in deploy(cluster, shop(beside("tree:1", project=project)), at=3)["notes"][0]
     )
     assert home(cluster).files.own == {DATA: "tree:rows"}
 

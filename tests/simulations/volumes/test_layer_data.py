@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 from dataclasses import replace
 
 import pytest
@@ -135,3 +136,22 @@ def test_a_deploy_may_replace_the_container_if_it_uploads_the_data():
 def test_a_service_with_a_volume_is_not_moved_without_the_database_beside_it():
     it = Site(replace(SERVER, mounts=(VOLUME,), partition=Partition.HOLD), "/var/lib/mysql/ibdata1")
     assert "MySQL in /var/lib/mysql" in str(it.ask("move", slot="db/1").error)
+
+
+def test_a_new_version_that_has_never_run_does_not_inherit_the_database():
+    it = Site()
+    for host in it.cluster.hosts:
+        host.engine.start_error = "no such file"
+    assert it.deploy(replace(REDIS, environment=EDIT), new_data=True).error is None
+    it.cluster.run(10.0)
+    assert it.deploy(replace(REDIS, environment=(("EDITED", "2"),))).error is None
+
+
+def test_a_removal_says_that_the_database_is_deleted():
+    it = Site()
+    said = io.StringIO()
+    assert run_gary(it.cluster, it.other, "remove", "shop", errors=said)[0] == 0
+    assert (
+        "data kept" in said.getvalue(),
+        "deleted with its container: Redis in /data of db/1" in said.getvalue(),
+    ) == (False, True)

@@ -12,6 +12,7 @@ from gary.core.commands.replies import shared_resource_json
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.replication.replicated_groups import replicated_slots
 from gary.core.deployments.volumes.data_places import newest_data, stored_data
+from gary.core.deployments.volumes.layer_data import kept_databases
 from gary.model.errors import CommandError, ErrorCode
 from gary.spec.external import PREFIX
 
@@ -41,4 +42,6 @@ async def remove(here: CommandedNode, command: Command, deployment: Deployment) 
         {"node_name": here.cluster.display_name(node), "names": each} for node, each in newest_data(state).items()
     ]
     is_replicated = bool(replicated_slots(state))
-    return {"removed": name, "has_replicated_data": is_replicated, "data_hosts": homes, "kept_data": kept}
+    reply: RemoveReply = {"removed": name, "has_replicated_data": is_replicated, "data_hosts": homes, "kept_data": kept}
+    deleted = [f"{each.program} in {each.directory} of {promise.slot}" for promise, each in kept_databases(state)]
+    return {**reply, "deleted_data": deleted} if deleted else reply

@@ -111,7 +111,7 @@ class SlotAdmission:
             state=PromiseState.STARTING,
             once_healthy=once_healthy,
             has_anonymous_data=own is not None and own.is_stopped and own.has_anonymous_data,
-            databases=own.databases if own is not None and own.old_run else (),
+            databases=own.databases if own and own.old_run and state.versions.is_current(own) else (),
             old_run="" if own is None else own.old_run,
             wiring="" if own is None else own.wiring,
             instead_of=tuple(p.node for p in live_promises(state, view, slot) if p.yielding),

@@ -14,7 +14,7 @@ from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.core.deployments.volumes.layer_data import databases_of, lasting, unsaved_redis
 from gary.core.io.io_requests import FindDatabases
-from gary.model.identity import DeploymentId, Slot
+from gary.model.identity import DeploymentId, Slot, service_of
 from gary.runtime.base import Container, ContainerState, Database
 from gary.spec import RuntimeName, Service
 from gary.spec.caches import is_cache
@@ -63,7 +63,7 @@ class DatabaseWatch:
 
     def marked(self, state: State, stated: Promise, container: Container | None) -> Promise:
         """Return ``stated`` with the databases of its container. Until that is known, it keeps those that it has."""
-        databases = databases_of(state, stated)
+        databases = databases_of(state, stated) if stated.databases and _keeps_container(state, stated) else ()
         if container is not None and (service := self._watched(state, stated, container)):
             look = self._looks.get(container.id)
             found = databases if look is None or look.found is None else look.found
@@ -94,6 +94,12 @@ class DatabaseWatch:
                 look.has_failed = True
                 message = f"cannot look for a database outside the container's mounts: {error}"
                 self._node.events.tell("container", message, deployment=application, slot=slot)
+
+
+def _keeps_container(state: State, stated: Promise) -> bool:
+    """Whether ``stated`` names the same version of its service as the promise that it replaces."""
+    before, name = state.promise(stated.node, stated.slot) or stated, service_of(stated.slot)
+    return len({state.versions.fingerprints.get((each.generation, name)) for each in (before, stated)}) == 1
 
 
 def _by_command(service: Service, container: Container) -> tuple[Database, ...]:

@@ -89,7 +89,6 @@ def newest_data(state: State) -> dict[NodeId, list[str]]:
         if (own := state.promise(each[1], each[0])) and (own.has_anonymous_data or not own.databases)
     )
     places |= {(node, f"the anonymous volumes of {slot}") for slot, node in (*running, *stopped)}
-    places |= {(own.node, f"{each.directory} in the container of {own.slot}") for own, each in kept_databases(state)}
     found: dict[NodeId, list[str]] = {}
     for node, name in sorted(places):
         found.setdefault(node, []).append(name)

@@ -352,6 +352,19 @@ def _check_one_choice(
         raise CommandError(ErrorCode.CONFLICT, f"cannot deploy {state.spec.name}: {cause}", hint)
 
 
+def _check_is_data(state: State, mount: Mount, hosts: str) -> None:
+    """Refuse an edit of a path that a removed deployment has written. Even code needs its lost uploads."""
+    services = state.services.values()
+    if not any(m.beside == mount.beside and m.target in each.include_data for each in services for m in each.mounts):
+        path = shown_path(mount.beside)
+        cause = f"{path} has been written on {hosts}, so your edits since the removal would stay behind"
+        hint = (
+            "if it is data, list it in the service's x-gary.include_data; if it is code, list it in x-gary.code, "
+            "deploy the files as they were before the removal, and then your edits"
+        )
+        raise CommandError(ErrorCode.REFUSED, f"cannot deploy {state.name}: {cause}", hint)
+
+
 def _report_new_mount(state: State, mount: Mount, found: PathSearchResult, hosts: Hosts, plan: MountPlan) -> None:
     path, imprints = shown_path(mount.beside), found.imprints.get(mount.beside, {})
     own = [node for node, each in imprints.items() if _has_other_data(mount, each) and each not in mount.replaces]
@@ -366,11 +379,8 @@ def _report_new_mount(state: State, mount: Mount, found: PathSearchResult, hosts
         plan.notes.append(
             f"{path} reuses the data that an earlier deployment with this name left at {mount.source}{proviso}"
         )
-        if mount.imprint.startswith((FILE, TREE)) and own:
-            plan.warnings.append(
-                f"{path} on {hosts.named(own)} differs from your copy and is kept; if it is outdated, copy your edits "
-                "there, or add ':ro'"
-            )
+        if mount.imprint.startswith((FILE, TREE)) and own and mount.beside not in found.unedited:
+            _check_is_data(state, mount, hosts.named(own))
         return
     users = slots_writing(state, mount, plan.homes)
     having = [node for node in users if node in imprints]

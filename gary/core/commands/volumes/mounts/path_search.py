@@ -58,6 +58,7 @@ class PathSearchResult:
     - ``silent``: the error for each node that did not report.
     - ``lacking``: the hosts that certainly do not have the path.
     - ``used``: the paths in which that removed deployment had data.
+    - ``unedited``: the paths for which it has uploaded what the user has now.
     - ``shared``: the results of ``SearchShared`` on all hosts, if the search ``asks_shared``.
     - ``edited``: for each deployed path that the user has edited, the version on each of its hosts (``edits.Seen``).
     """
@@ -67,6 +68,7 @@ class PathSearchResult:
     silent: dict[NodeId, str] = field(default_factory=dict)
     lacking: dict[str, set[NodeId]] = field(default_factory=dict)
     used: set[str] = field(default_factory=set)
+    unedited: set[str] = field(default_factory=set)
     shared: dict[str, set[str]] = field(default_factory=dict)
     edited: Mapping[str, Mapping[NodeId, str | None]] = field(default_factory=dict)
 
@@ -96,6 +98,7 @@ async def search_paths(
     arguments["expected"] = [salted_hash(salt, mount.imprint) if _is_hash(mount.imprint) else "" for mount in mounts]
     written = PathIndex(normalised(mount.source) for mount in writable_relative_mounts(spec).values())
     inner = (path for path in written if len(written.around(path)) > 1)
+    arguments["uploads"] = [salted_hash(id, mount.imprint) if _is_hash(mount.imprint) else "" for mount in mounts]
     arguments["inner"] = sorted(salted_hash(salt, path) for path in inner)
     found = PathSearchResult()
     for node, reply in (await ask_each(here, [*others, here.node], ops.SEARCH_PATHS, arguments, ANSWER_WAIT_S)).items():
@@ -125,6 +128,7 @@ def _add_reply(
     for path, sign in zip(paths, shared, strict=False):
         found.shared.setdefault(path, set()).add(sign)
     found.used.update(compress(paths, used))
+    found.unedited.update(compress(paths, _FLAGS(reply.get("uploaded"), "uploaded")))
     for mount, source in zip(mounts, former, strict=False):
         if source.startswith("/") and source.endswith(relative_path_suffix(mount)):
             found.former.setdefault(mount.beside, set()).add(source)
@@ -167,6 +171,7 @@ class Searches:
             id, salt = _STRINGS([given.get("deployment"), given.get("salt")], "deployment and salt")
             asked, tails = _SOUGHT(given.get("sought"), "sought"), _STRINGS(given.get("tails"), "tails")
             expected, inner = _STRINGS(given.get("expected"), "expected"), _STRINGS(given.get("inner", []), "inner")
+            uploads = _STRINGS(given.get("uploads", []), "uploads")[: len(asked)] if _homes_of_removed(here, id) else ()
         # An exact limit would let the node measure the size of a file.
         sought = tuple(replace(path, size_bytes_max=_rounded_up(path.size_bytes_max)) for path in asked)
         homes = _homes_of_removed(here, id)
@@ -178,15 +183,17 @@ class Searches:
         imprints = await here.tasks.io(Search(salt, sought, policy, frozenset(inner)))
         asker, guesses = command.asker or here.node, chain(expected, repeat(""))
         found = list(zip(sought, imprints, guesses, strict=False))
-        self._count_comparisons(here, asker, sum(_is_hash(imprint) for _, imprint, guess in found if guess))
+        compared = sum(_is_hash(imprint) for _, imprint, guess in found if guess)
+        self._count_comparisons(here, asker, compared + sum(map(bool, uploads)))
         known = _deployed_versions(here, id, asker)
         if _is_removed(here, id):
-            known.update(imprint for imprint in imprints if here.data_uses.was_uploaded(id, imprint))
+            known.update(each for each in imprints if here.data_uses.was_uploaded(id, salted_hash(id, each)))
         return {
             "imprints": [_told(imprint, salt, guess, known) for _, imprint, guess in found],
             "lacking": [not imprint for imprint in imprints],
             "former": [remembered.get(tail, "") for tail in tails],
             "used": [not with_data.isdisjoint(target.trail[-1:]) for target in sought],
+            "uploaded": [here.data_uses.was_uploaded(id, each) for each in uploads],
             "shared": list(shared),
         }
 
