@@ -33,6 +33,7 @@ from gary.core.deployments.documents.members import MemberRole
 from gary.core.deployments.documents.membership_proofs import digest, proof_of_instance
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.documents.stored_documents import salvaged
+from gary.core.deployments.generations.proposals import CheckedSpec, Proposal
 from gary.core.deployments.scheduling.slot_needs import hosts_with_files
 from gary.core.deployments.volumes.data_gate import DataGate
 from gary.core.deployments.volumes.retained_records import homes_to_retain
@@ -567,6 +568,12 @@ class Node:
     def burst_factor(self) -> float:
         factor, until = self._burst
         return factor if self.clock.now < until else 1.0
+
+    def check_change(self, deployment: DeploymentId, proposal: Proposal) -> Future[CheckedSpec]:
+        from gary.core.commands.deploy.spec_checks import check_spec
+
+        held = self.deployments[deployment]
+        return self.tasks.start(check_spec(self, None, held, proposal.spec, earlier=proposal.earlier))
 
     def data_gate(self, deployment: DeploymentId) -> DataGate | None:
         return self.deployments[deployment].data_gate if deployment in self.deployments else None

@@ -18,6 +18,7 @@ from gary.core.clock import Clock
 from gary.core.containers.failure_logs import Failures
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.document import Document
+from gary.core.deployments.generations.proposals import CheckedSpec, Proposal
 from gary.core.events import EventLog
 from gary.core.host.conditions import Conditions
 from gary.core.host.engines import Engines
@@ -119,6 +120,8 @@ class CommandedNode(Protocol):
 
     def persist(self, writes: Sequence[Write], after: After = ...) -> None:
         """Save ``writes`` to disk, then call ``after``."""
+
+    def check_change(self, deployment: DeploymentId, proposal: Proposal) -> Future[CheckedSpec]: ...
 
     def blank_document(self) -> Document: ...
 

@@ -16,6 +16,7 @@ from gary.core.containers.failure_logs import Failures
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.external_secret_values import Value
+from gary.core.deployments.generations.proposals import CheckedSpec, Proposal
 from gary.core.deployments.generations.secret_access import SecretAccess
 from gary.core.deployments.networks.addresses import SharedEndpoint
 from gary.core.deployments.networks.network_shares import Shared
@@ -33,6 +34,7 @@ from gary.core.nodes.cluster import Cluster
 from gary.core.nodes.inventory import Inventory
 from gary.core.nodes.reservations import HeldDeployment
 from gary.core.storage.enrolment import Enrolment
+from gary.core.tasks import Future
 from gary.core.volumes.known_directories import KnownDirectories
 from gary.core.volumes.retained_data import RetainedData
 from gary.model.identity import DeploymentId, NodeId, Slot
@@ -338,6 +340,9 @@ class MemberNode(Protocol):
 
     @property
     def addresses(self) -> FloatingAddresses: ...
+
+    def check_change(self, deployment: DeploymentId, proposal: Proposal) -> Future[CheckedSpec]:
+        """Pass a spec that no command has asked for through the checks of a deploy. Fails with ``CommandError``."""
 
     def data_gate(self, deployment: DeploymentId) -> DiskCheck | None:
         """Return the deployment's gate, or None if this node has dropped the deployment."""

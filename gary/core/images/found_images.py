@@ -17,6 +17,7 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.generation_clocks import clock_for
 from gary.core.deployments.generations.history import add_generation, current_outcome
 from gary.core.deployments.generations.history_records import Cause, Outcome
+from gary.core.deployments.generations.proposals import Proposal
 from gary.core.deployments.generations.releases import PIN
 from gary.core.images.artifacts import variant_for
 from gary.core.images.node_interface import ContentNode
@@ -75,7 +76,7 @@ class FoundImages:
         if not self._is_settled():
             self._answered_for = None
         elif pins:
-            self._write(pins)
+            await self._write(pins)
 
     async def _common_image(self, name: str, nodes: Sequence[NodeId]) -> Pin | None:
         """Return the image that all ``nodes`` have under ``name``, or None if they differ or one cannot tell."""
@@ -94,23 +95,25 @@ class FoundImages:
         engines = (room.abilities for room in rooms if RuntimeName.DOCKER in room.runtimes)
         return bool(service.platform) or all(variant_for(pin, "", engine) for engine in engines)
 
-    def _write(self, pins: Mapping[str, Pin]) -> None:
+    async def _write(self, pins: Mapping[str, Pin]) -> None:
         here, deployment, state = self._node, self._deployment, self._deployment.state
         assert state.spec is not None
         assert state.effective is not None
         services = tuple(replace(each, pin=pins.get(each.name, each.pin)) for each in state.spec.services)
+        images = ", ".join(sorted({state.services[name].image for name in pins}))
+        proposal = Proposal(f"pin {images}", replace(state.spec, services=services))
+        try:
+            checked = await here.check_change(deployment.id, proposal)
+        except CommandError as error:
+            here.events.tell("deploy", f"cannot {proposal.what}: {error.message}", deployment=state.name)
+            return
         generation = Generation(state.effective.instance, clock_for(PIN, state, here.clock.wall_s()), here.node)
         host, draft = here.cluster.display_name(here.node), deployment.document.draft()
-        images = ", ".join(sorted({state.services[name].image for name in pins}))
-        try:
-            cause = Cause(PIN, host, int(here.clock.wall_s()))
-            add_generation(draft, state, deployment.view(), generation, replace(state.spec, services=services), cause)
-        except SpecError as error:
-            message = f"cannot pin {images}: the resulting spec {error.reason}"
-        else:
-            message = f"generation {state.number(state.effective) + 1} pins {images} as {host} has it"
-            deployment.write(draft, here.clock.now)
-            here.evaluate(deployment.id)
+        cause = Cause(PIN, host, int(here.clock.wall_s()))
+        add_generation(draft, deployment.state, deployment.view(), generation, checked, cause)
+        deployment.write(draft, here.clock.now)
+        here.evaluate(deployment.id)
+        message = f"generation {state.number(state.effective) + 1} pins {images} as {host} has it"
         here.events.tell("deploy", message, deployment=state.name)
 
 

@@ -42,6 +42,7 @@ SHOW = f"cat {' '.join(FILES)} /files/inner/f; stat -c %u /data/f; wc -c < /site
 CHECKS = ("--check", f"db={SHOW}", "--check", "db=cat /proc/1/oom_score_adj")
 SHOWN = [*["saved"] * 6, "77", "200000"]
 OUTSIDE_NAME = "mail.example"
+RECORDING = ("sh", "-c", f"touch /log; exec nc -ll -p {PORT} -e sh -c 'head -n 1 >> /log'")
 
 
 def backed_up(host: Host, project: Path, start: str = START) -> Host:
@@ -356,3 +357,44 @@ def test_a_duplicate_gets_each_kind_of_mount_reaches_nothing_and_keeps_its_data(
         assert (in_duplicate(SHOW), in_duplicate(ask)) == ([*["changed"] * 6, *SHOWN[6:]], ["host", "host"])
         home.agent.gary("remove", "staging")
         hosts.eventually(lambda: sum(len(each.running()) for each in everyone) == 1, READY_WITHIN_S, "it is removed")
+
+
+@pytest.mark.soak
+def test_a_duplicate_does_not_connect_out_after_a_failed_deploy(hosts: Cluster, project: Path) -> None:
+    (host,), outside = hosts.start_agents(1), hosts.hosts[1]
+    for each in (host, outside):
+        each.engine.import_image(image_archive(), IMAGE)
+        each.docker("run", "--detach", "--name=mail", "--network=host", "--stop-signal=KILL", IMAGE, *RECORDING)
+    servers = " ".join(address(each.number) for each in (host, outside))
+    send = f"while sleep 0.1; do for to in {servers}; do echo $SENDER $(hostname) | timeout 1 nc $to {PORT}; done; done"
+
+    def services(sender: str) -> dict[str, Any]:
+        web = service(send, environment={"SENDER": sender}, stop_grace_period="3s")
+        return {"web": web, "worker": web | {"volumes": ["data:/data"], "x-gary": {"backup": {"live": True}}}}
+
+    def senders() -> set[str]:
+        return {line for each in (host, outside) for line in each.docker("exec", "mail", "cat", "/log").splitlines()}
+
+    def containers() -> int:
+        return len(host.docker("ps", "-q", "--filter", "name=staging").split())
+
+    deploy(host, project, f"{project}/repository", services("production"), "mailer")
+    host.agent.gary("backup", "mailer")
+    hosts.eventually(lambda: len(senders()) == 2, READY_WITHIN_S, "production sends")
+    host.agent.gary("stop", "mailer")
+    original = senders()
+    host.agent.gary("restore", "mailer", "--name", "staging")
+
+    staging, rolls_back = services("staging"), {"update_config": {"failure_action": "rollback"}}
+    staging["web"] = service("exit 1", deploy=rolls_back) | {"x-gary": {"domain": "staging.example.com", "port": 80}}
+    del staging["worker"]["x-gary"]
+    (project / "staging.yaml").write_text(json.dumps({"services": staging, "volumes": {"data": {}}}))
+    done = host.agent.run("deploy", str(project / "staging.yaml"), "--name", "staging", timeout_s=120.0)
+    print(done.talk, done.output, host.agent.run("status", "staging").output)
+    assert done.exit_code == 1
+    hosts.eventually(lambda: senders() != original, READY_WITHIN_S, "the staging worker sends")
+
+    host.agent.gary("rollback", "staging", "--yes")
+    assert containers() == 2
+    assert "production" in host.agent.run("exec", "staging/web", "--", "env").output
+    assert {line.split()[0] for line in senders() - original} == {"staging"}

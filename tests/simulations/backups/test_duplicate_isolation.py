@@ -82,6 +82,9 @@ def test_a_failed_first_deploy_leaves_nothing_of_the_original_and_a_rollback_iso
     it.stage(DB, replace(CRASHING, update=update), replace(WORKER, image="crashing", update=update), backup=SETTINGS)
     it.watch(40.0)
     assert (it.with_production(), it.is_whole) == ([], False)
+    rows = {row["service"]: row for row in it.on_duplicate("status")["updates"]}
+    assert rows["web"]["state"] == "paused"
+    assert ("only in isolation" in rows["web"]["reason"]) == (update.failure_action is FailureAction.ROLLBACK)
     it.on_duplicate("rollback")
     it.watch(40.0)
     assert (it.with_production(), it.is_whole) == (["db/1", "web/1", "worker/1", "worker/2"], True)
@@ -92,7 +95,7 @@ def test_a_deploy_of_some_services_and_a_run_from_a_file_are_refused():
     it = Copy()
     own = replace(WORKER, networks=("own",))
     spec = to_json(Spec(NAME, (own,)))
-    assert "an isolated copy of shop" in it.refusal("deploy", spec=spec, services=["worker"])
+    assert "db has the settings of shop" in it.refusal("deploy", spec=spec, services=["worker"])
     assert "an isolated copy of shop" in it.refusal("run", spec=spec, service="worker")
 
 

@@ -7,7 +7,7 @@ host knows whose volume has a given name, so ``confined`` marks the services tha
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from gary.core.access.trust.ledger_entries import ClusterGrant
@@ -23,7 +23,7 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.updates.update_records import UpdateStage
 from gary.core.host.host_policy import ALL, Access, Policy, agent_ports, host_paths, host_use, published_ports
 from gary.model.errors import CommandError, ErrorCode
-from gary.model.identity import service_of
+from gary.model.identity import Generation, service_of
 from gary.model.roles import Role
 from gary.protocol import operations as ops
 from gary.protocol.operations import Caller
@@ -92,6 +92,7 @@ def confined(here: CommandedNode, command: Command, state: State, spec: Spec) ->
             _refuse(() if spec.services else ["it creates a shared network or a secret"])
             limits, _ = grant_terms(here, creator, spec.name)
             _refuse(previews.added_reach(state.spec or Spec(spec.name, ()), spec, limits))
+            _refuse(previews.newly_shared(state, spec))
             spec = previews.restricted(spec, limits)
         if command.operator not in (b"", creator) and not here.key_access.may_deploy(command.operator, state):
             _refuse([f"somebody else has just created {spec.name}"])
@@ -109,6 +110,26 @@ def confined(here: CommandedNode, command: Command, state: State, spec: Spec) ->
     else:
         return spec
     return _marked(state, spec)
+
+
+def check_automatic(here: CommandedNode, state: State, spec: Spec, earlier: Sequence[Spec]) -> None:
+    """Raise ``CommandError`` if a change that Gary makes by itself gives a key with the role ``deploy`` anything new.
+
+    ``spec`` combines the current spec with the ``earlier`` ones. What one of them has had was allowed.
+    """
+    if not (state.creator or _has_had_deployer(here, state)) or any(_present_access(state)):
+        return
+    assert state.spec is not None
+    limits, _ = grant_terms(here, state.creator, spec.name)
+
+    def added_to(old: Spec) -> set[str]:
+        access = _added_access(
+            here, State({Generation("", 0, "0"): old}), spec, has_images=False, creator=state.creator
+        )
+        return {*access, *(previews.added_reach(old, spec, limits) if state.creator else ())}
+
+    for reason in sorted(set.intersection(*map(added_to, (state.spec, *earlier)))):
+        raise CommandError(ErrorCode.REFUSED, f"a key with the role deploy could not deploy the result: {reason}")
 
 
 def added_shared(old: Spec | None, new: Spec) -> list[str]:

@@ -15,6 +15,7 @@ from gary.core.commands.access.preview_limits import excesses, within_limits
 from gary.core.commands.command import Command
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.updates.update_records import UpdateStage
 from gary.model.preview_limits import PreviewLimits
 from gary.model.roles import matches
 from gary.spec import DEFAULT_NETWORK, Service, Spec
@@ -45,6 +46,19 @@ def added_reach(old: Spec, spec: Spec, limits: PreviewLimits) -> Iterator[str]:
     """Yield the reasons why ``spec`` could disturb other applications, except for what an admin has deployed."""
     approved = set(_reach(old, limits))
     yield from (reason for reason, value in _reach(spec, limits) if (reason, value) not in approved)
+
+
+def newly_shared(state: State, spec: Spec) -> Iterator[str]:
+    """Yield a reason if ``spec`` would put an earlier version into a shared network, whose limits it has not passed.
+
+    Such a version still runs, or a failed update returns to it. It gets the networks of ``spec``, and a sidecar gets
+    those of its owner there.
+    """
+    updates = (each for each in state.updates.last_statuses.values() if each.stage is not UpdateStage.OVER)
+    for old in (*state.network.specs, *filter(None, (state.specs.get(each.before) for each in updates))):
+        for service in old.services:
+            for name in sorted(_shared_networks(spec, service) - _shared_networks(old, service)):
+                yield f"the old version of {service.name} would join the shared network {name}; remove the preview"
 
 
 def restricted(spec: Spec, limits: PreviewLimits) -> Spec:

@@ -42,19 +42,22 @@ ANSWER_WAIT_S = 3.0
 _ALL_NODES, _ANY_NODE = "all nodes", "any node"
 
 
-async def check_added(here: CommandedNode, command: Command, deployment: Deployment | None, spec: Spec) -> None:
+async def check_added(here: CommandedNode, command: Command | None, deployment: Deployment | None, spec: Spec) -> None:
     """Raise ``CommandError`` unless the key that has signed ``command`` may use what ``spec`` adds.
 
     An admin needs no grant, because it may have got the proof from a member's socket. It must not have lost one.
+    Without a command, Gary makes the change by itself, and a preview is held to the limits of its key.
     """
-    state, key = State() if deployment is None else deployment.state, command.operator
+    state, key = State() if deployment is None else deployment.state, command.operator if command else b""
+    is_confined = command.is_confined if command else bool(state.creator)
     is_limited = bool(key) and not here.key_access.has_role(key, Role.DEPLOY)
-    opens_none = state.drill or command.operation in (ops.RUN, ops.RESOLVE_RUN)
+    opens_none = state.drill or (command and command.operation in (ops.RUN, ops.RESOLVE_RUN))
     ports = {} if opens_none else _added_ports(here, state.spec, spec)
     declared = {domain for each in spec.services for domain in declared_domains(each)} - domains_of(state.spec)
-    changed = changed_claims(state.spec or Spec(spec.name, ()), spec) if command.is_confined else set()
+    changed = changed_claims(state.spec or Spec(spec.name, ()), spec) if is_confined else set()
     claims = changed | (set() if state.drill else declared)
-    if creator := owner_of(here, command, state, spec.name) if command.is_confined else b"":
+    owner = owner_of(here, command, state, spec.name) if command else state.creator
+    if creator := owner if is_confined else b"":
         claims |= domains_of(replace(spec, services=tuple(service for service in spec.services if service.replicas)))
     if changed:
         _check_no_owner_is_down(here)
@@ -64,7 +67,7 @@ async def check_added(here: CommandedNode, command: Command, deployment: Deploym
         return
     for name in added_shared(state.spec, spec) if is_limited else ():
         reply = await _ask(here, name, key)
-        if reply.get("has_lost") is True or (command.is_confined and reply.get("may_use") is not True):
+        if reply.get("has_lost") is True or (is_confined and reply.get("may_use") is not True):
             hint = f"send the output of '{shell_command('gary key {}', name)}' to an admin, or deploy a file without it"
             raise CommandError(ErrorCode.REFUSED, f"the key {key.hex()} has no access to {describe_shared(name)}", hint)
     if creator and not opens_none and (more := replicas_in(spec) - replicas_in(state.spec)) > 0:

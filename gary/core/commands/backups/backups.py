@@ -142,7 +142,7 @@ class Repositories:
         content, contents, source = command["content"] or "", saved_contents(spec), restore_source(spec)
         if source is None or spec.restore is None or (contents and not SNAPSHOT_ID.fullmatch(content)):
             raise CommandError(ErrorCode.BAD_REQUEST, "invalid restore: it names no backup", "use 'gary restore'")
-        check_backup_secret(spec, command)
+        check_backup_secret(spec, is_dry_run=command.has_flag("dry_run"))
         _check_restorable(here, name, deployment)
         await _check_may_overwrite(here, spec, deployment)
         check_reachable(here, source, deployment, restores=True)

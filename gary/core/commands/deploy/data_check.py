@@ -31,21 +31,23 @@ if TYPE_CHECKING:
     from gary.protocol.replies.deploy import DeployReply
 
 
-def check_data_stays_reachable(here: CommandedNode, state: State, spec: Spec, planned: DeployReply) -> set[str]:
-    """Raise ``CommandError`` if ``spec`` needs two hosts in one place, or a group that cannot be rebuilt.
-
-    Add the consequences to ``planned``, and return the services that data without a writer keeps on its host.
-    """
-    retained = here.retained_data.of(here.enrolment.id_of(spec.name)) if state.spec is None else ()
-    after = replace(with_retained(state, retained, here.node), specs={Generation("", 0, here.node): spec}, groups=())
-    check_ties(here, state, after)
-    if not (has_any_data(after) or any(service.group for service in spec.services)):
-        return set()
+def check_data_stays_reachable(here: CommandedNode, state: State, spec: Spec) -> None:
+    """Raise ``CommandError`` if ``spec`` needs two hosts in one place, or a group that cannot be rebuilt."""
+    check_ties(here, state, after := _state_with(here, state, spec))
+    if not _has_data(after):
+        return
     for slot in after.current_replicas:
         _check_one_host(here, state, after, slot)
     _check_old_stores(here, state, after)
-    for id, group in replicated_groups(after).items():
+    for group in replicated_groups(after).values():
         _check_one_home(here, state, group)
+
+
+def add_data_consequences(here: CommandedNode, state: State, spec: Spec, planned: DeployReply) -> set[str]:
+    """Add notes and warnings to ``planned``, and return the services that data without a writer keeps on its host."""
+    if not _has_data(after := _state_with(here, state, spec)):
+        return set()
+    for id, group in replicated_groups(after).items():
         before, entry = replicated_groups(state).get(id), state.data.group_entries.get(id)
         if before is None or entry is None or can_continue(after, group, before.sources):
             continue
@@ -55,6 +57,15 @@ def check_data_stays_reachable(here: CommandedNode, state: State, spec: Spec, pl
     bound = {service_of(slot): reason for slot, reason in reasons if reason}
     planned["warnings"] += [f"{name} waits for its host if that is lost: {reason}" for name, reason in bound.items()]
     return set(bound)
+
+
+def _state_with(here: CommandedNode, state: State, spec: Spec) -> State:
+    retained = here.retained_data.of(here.enrolment.id_of(spec.name)) if state.spec is None else ()
+    return replace(with_retained(state, retained, here.node), specs={Generation("", 0, here.node): spec}, groups=())
+
+
+def _has_data(state: State) -> bool:
+    return has_any_data(state) or any(service.group for service in state.services.values())
 
 
 def _check_one_home(here: CommandedNode, state: State, group: GroupSpec) -> None:

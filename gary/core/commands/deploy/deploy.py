@@ -11,11 +11,9 @@ from gary.core.commands.deploy import restored_specs
 from gary.core.commands.deploy.earlier_specs import with_carried_over
 from gary.core.commands.deploy.generations import create, update
 from gary.core.commands.deploy.given_spec import check_values_included, parse_spec
-from gary.core.commands.deploy.global_limit import check_global_limit
 from gary.core.commands.deploy.host_check import host_warnings
 from gary.core.commands.deploy.letter_case import check_letter_case
 from gary.core.commands.deploy.mount_planning import plan_data
-from gary.core.commands.deploy.needs_check import check_needs
 from gary.core.commands.deploy.new_data import check_deploy_may_create_data
 from gary.core.commands.deployment_lookup import held, still_to_deploy
 from gary.core.commands.node_interface import CommandedNode
@@ -68,30 +66,16 @@ async def deploy_spec(here: CommandedNode, command: Command, spec: Spec, granted
         return await deploy_to_drill(here, command, drill, spec, hostnames)
     _check_network_keys_included(spec, command)
     check_values_included(spec)
-    # A restore is not refused. While the original still has the address, the restored application waits for it.
-    if not is_restore and any(each.floating_addresses for each in spec.services):
-        from gary.core.commands.deploy.address_check import check_addresses
-
-        still_to_deploy(here, spec.name, granted)  # Only a member knows which addresses the application already has.
-        await check_addresses(here, id, spec)
     deployment = still_to_deploy(here, spec.name, granted)
-    restored_specs.check_backup_secret(spec, command)
-    rooms = [room for node in here.cluster.alive if (room := here.cluster.room(node))]
-    size_warnings = check_global_limit(None if deployment is None else deployment.state.spec, spec, rooms)
     take_over = None
     if is_restore:  # Its mounts were planned when it was first deployed.
         check_not_on_hold(here, f"restore {spec.name}")
         seeding = MountPlan(homes={} if deployment else restored_specs.directory_homes(spec, here.node))
         spec = spec if deployment is None else restored_specs.with_present_groups(deployment.state, spec)
     else:
-        check_letter_case(spec, rooms)
+        check_letter_case(spec, [room for node in here.cluster.alive if (room := here.cluster.room(node))])
         await check_deploy_may_create_data(here, command, spec)
         spec, seeding, take_over = await plan_data(here, spec, granted, command)
-        state = State() if (deployment := still_to_deploy(here, spec.name, granted)) is None else deployment.state
-        seeding.notes += await check_needs(here, state, spec, is_dry_run=command.has_flag("dry_run"))
-        if state.effective != (deployment.state.effective if deployment else None):
-            message = f"cannot deploy {spec.name}: the deployment changed while the hosts were checked"
-            raise CommandError(ErrorCode.CONFLICT, message, "nothing was deployed; try again")
 
     async def store(command: Command) -> tuple[Spec, DeployReply]:
         deployment = still_to_deploy(here, spec.name, granted)
@@ -108,7 +92,6 @@ async def deploy_spec(here: CommandedNode, command: Command, spec: Spec, granted
         await store(replace(command, arguments={**command.arguments, "dry_run": True}))  # A refusal changes nothing.
         await export_chosen(here, spec.name, seeding)
     spec, answer = await store(command)
-    answer["warnings"] += size_warnings
     if command.has_flag("take_over"):
         answer["take_over"] = None if take_over is None else take_over.to_json()
     if answer["created"] and spec.backup is not None and not is_restore:

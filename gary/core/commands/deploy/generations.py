@@ -13,9 +13,10 @@ from gary.core.commands.command import Command
 from gary.core.commands.deploy import restored_specs
 from gary.core.commands.deploy.disk_estimate import disk_notes
 from gary.core.commands.deploy.earlier_specs import refusing_bad_specs
-from gary.core.commands.deploy.given_spec import permitted
+from gary.core.commands.deploy.given_spec import limited
 from gary.core.commands.deploy.plan import plan_change
-from gary.core.commands.deployment_lookup import check_not_purging
+from gary.core.commands.deploy.spec_checks import check_spec
+from gary.core.commands.deployment_lookup import check_not_purging, to_deploy
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import check_not_expelled
 from gary.core.commands.replies import status_json
@@ -27,6 +28,7 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.generation_clocks import SOME_SERVICES, clock_for
 from gary.core.deployments.generations.history import add_generation
 from gary.core.deployments.generations.history_records import Cause
+from gary.core.deployments.generations.proposals import CheckedSpec
 from gary.core.deployments.generations.releases import automatic_rollbacks
 from gary.core.deployments.jobs.done_jobs import still_done
 from gary.core.deployments.jobs.restored_jobs import split_done_jobs
@@ -63,13 +65,15 @@ async def create(
     hostnames: Mapping[Slot, str],
 ) -> DeployReply:
     """Create a new deployment, with this node as its first member."""
-    spec = await permitted(here, command, None, spec)
-    planned = plan_change(here, command, id, None, spec, seeding, {})
+    spec, done_jobs = split_done_jobs(spec)
+    checked = await check_spec(here, command, None, spec, locations=seeding.locations)
+    to_deploy(here, spec.name)  # Raises if another node has created it meanwhile.
+    planned = plan_change(here, command, id, None, checked, seeding, {})
     if command.has_flag("dry_run"):
-        return {**planned, "notes": planned["notes"] + await disk_notes(here, None, spec)}
+        return {**planned, "notes": planned["notes"] + await disk_notes(here, None, checked.spec)}
     # A key that has signed the command has a grant in the ledger, and must not get one that outlasts it.
     operator = parse_credential(command) if command.arguments.get("operator") and not command.operator else None
-    document = first_document(here, id, spec, operator, seeding, take_over, command, hostnames)
+    document = first_document(here, id, checked, done_jobs, operator, seeding, take_over, command, hostnames)
     deployment, change = store_new(here, id, document)
     return await _when_durable(here, deployment, change, _stamped_until_pinned(planned, deployment.state), command)
 
@@ -82,7 +86,8 @@ def _stamped_until_pinned(answer: DeployReply, state: State) -> DeployReply:
 def first_document(
     here: CommandedNode,
     id: DeploymentId,
-    spec: Spec,
+    checked: CheckedSpec,
+    done_jobs: tuple[str, ...],
     operator: Credential | None,
     seeding: MountPlan,
     take_over: TakeOverPlan | None,
@@ -93,14 +98,14 @@ def first_document(
 
     ``operator``, if given, is granted access to the deployment.
     """
-    document = here.blank_document()
+    spec, document = checked.spec, here.blank_document()
     draft = document.draft()
     for instance in here.tombstones.instances(id):
         draft.remove(instance, is_second_hand=True)
     earlier = max((seeding.earlier_clock, *(home.since for home in here.retained_data.of(id))))
     generation = Generation(here.random_hex(INSTANCE_SIZE_BYTES), next_clock(here.clock.wall_s(), earlier), here.node)
-    spec, done_jobs = split_done_jobs(spec)
-    add_generation(draft, State(), here.cluster.view(State()), generation, spec, _cause(here, command), (), done_jobs)
+    cause = _cause(here, command)
+    add_generation(draft, State(), here.cluster.view(State()), generation, checked, cause, (), done_jobs)
     assign_found(draft, spec.name, seeding.homes, seeding.read_volumes)
     record_locations(draft, seeding.locations, generation.clock)
     hostnames = {**(take_over.hostnames if take_over else {}), **hostnames}
@@ -148,14 +153,13 @@ async def update(
     rollback: DeployDetails | None = None,
 ) -> DeployReply:
     """Save ``spec`` as the deployment's next generation (version), unless nothing changed or this is a dry run."""
-    spec = await permitted(here, command, deployment, spec)
-    state, now, action = deployment.state, here.clock.now, _action(command)
+    spec = limited(here, command, deployment, spec)
+    state, action = deployment.state, _action(command)
     if action == SOME_SERVICES:
         from gary.core.commands.deploy.selected_services import keeping_other_services
 
         spec = keeping_other_services(command, state, spec)
     assert state.spec is not None
-    assert state.effective is not None
     # Deploying an unchanged spec retries the replicas that are failing or have failed permanently.
     spec, done_jobs = split_done_jobs(without_used_directories(state, spec))
     named = command.arguments.get("services") or state.services
@@ -168,9 +172,13 @@ async def update(
         with refusing_bad_specs():
             spec = restarted(spec, hooks, here.random_hex(MARK_SIZE_BYTES))
             encode(spec)
+    checked = await check_spec(here, command, deployment, spec, locations=seeding.locations)
+    spec, state = checked.spec, deployment.state
+    assert state.spec is not None
+    assert state.effective is not None
     is_new = _differs(state.spec, spec) or state.is_failing or bool(seeding.loans)
     is_new = is_new or bool(rollback and automatic_rollbacks(state))  # That ends the report of the failed update.
-    planned = plan_change(here, command, deployment.id, state, spec, seeding, rollback or {})
+    planned = plan_change(here, command, deployment.id, state, checked, seeding, rollback or {})
     planned["generation"] = number = state.number(state.effective) + is_new
     if command.has_flag("dry_run"):
         return {**planned, "notes": planned["notes"] + await disk_notes(here, deployment, spec)}
@@ -185,13 +193,13 @@ async def update(
     clock = clock_for(action, state, here.clock.wall_s())
     generation = Generation(state.effective.instance, clock, here.node)
     draft = deployment.document.draft()
-    add_generation(draft, state, deployment.view(), generation, spec, _cause(here, command), named, done_jobs)
+    add_generation(draft, state, deployment.view(), generation, checked, _cause(here, command), named, done_jobs)
     assign_found(draft, spec.name, seeding.homes, seeding.read_volumes)
     record_locations(draft, seeding.locations, generation.clock)
     set_hostnames(state, here.node, hostnames, draft)
     if command.operation is ops.RESTORE:
         restored_specs.release_lost_slots(draft, state, deployment.view(), spec, here.node)
-    change = deployment.write(draft, now)
+    change = deployment.write(draft, here.clock.now)
     here.events.tell("deploy", f"generation {number} was deployed by {here.settings.name}", deployment=spec.name)
     return await _when_durable(here, deployment, change, {**planned, "stamp": status_json.stamp(generation)}, command)
 

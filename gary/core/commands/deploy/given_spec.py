@@ -40,32 +40,48 @@ def check_values_included(spec: Spec) -> None:
             raise CommandError(ErrorCode.BAD_REQUEST, message, "use 'gary deploy', which adds the value to the spec")
 
 
-async def permitted(here: CommandedNode, command: Command, deployment: Deployment | None, spec: Spec) -> Spec:
-    """Return ``spec`` as the sender of ``command`` may deploy or run it. Raises ``CommandError``."""
-    spec = await _within_role(here, command, deployment, spec)
-    if deployment is not None and deployment.state.drill:
+def limited(here: CommandedNode, command: Command, deployment: Deployment | None, spec: Spec) -> Spec:
+    """Return ``spec`` within the sender's role, and isolated for a drill. Raises ``CommandError``."""
+    state = State() if deployment is None else deployment.state
+    if command.is_confined or command.operation is ops.RESTORE:
+        from gary.core.commands.access.confinement import confined
+
+        spec = confined(here, command, state, spec)
+    if state.drill:
         from gary.core.commands.drill_guard import isolated_change
 
-        return isolated_change(deployment.state, command, spec).spec
+        return isolated_change(state, command, spec).spec
     if spec.drill:
         raise CommandError(ErrorCode.BAD_REQUEST, "invalid spec: the field drill is reserved", "use 'gary drill'")
-    if exposed := exposed_services(spec):
-        original = deployment.state.spec.copy_of if deployment and deployment.state.spec else spec.copy_of
-        message = f"cannot connect {spec.name}: {exposed[0]} would still be an isolated copy of {original}"
-        raise CommandError(ErrorCode.REFUSED, message, "deploy a file with all its services")
     return spec
 
 
-async def _within_role(here: CommandedNode, command: Command, deployment: Deployment | None, spec: Spec) -> Spec:
-    may_clash = any(service.ingress or declared_domains(service) for service in spec.services)
-    if not (command.operator or command.is_confined or command.operation is ops.RESTORE or may_clash):
-        return spec
-    from gary.core.commands.access import confinement, shared_grants
+async def permitted(here: CommandedNode, command: Command, deployment: Deployment | None, spec: Spec) -> Spec:
+    """Return ``spec`` as the sender of ``command`` may deploy or run it. Raises ``CommandError``."""
+    await check_shared_use(here, command, deployment, spec := limited(here, command, deployment, spec))
+    return spec
 
-    spec = confinement.confined(here, command, State() if deployment is None else deployment.state, spec)
-    if deployment is None and command.operator and not here.key_access.has_role(command.operator, Role.DEPLOY):
+
+async def check_shared_use(
+    here: CommandedNode, command: Command | None, deployment: Deployment | None, spec: Spec
+) -> None:
+    """Raise ``CommandError`` if ``spec`` takes the data, ports, domains or secrets of others. It may ask all nodes."""
+    key = b"" if command is None else command.operator
+    if deployment is None and key and not here.key_access.has_role(key, Role.DEPLOY):
         from gary.core.commands.deploy.purge import check_no_foreign_data
 
-        await check_no_foreign_data(here, command.operator, spec.name)
-    await shared_grants.check_added(here, command, deployment, spec)
-    return spec
+        await check_no_foreign_data(here, key, spec.name)
+    is_confined = command.is_confined if command else bool(deployment and deployment.state.creator)
+    if key or is_confined or any(service.ingress or declared_domains(service) for service in spec.services):
+        from gary.core.commands.access.shared_grants import check_added
+
+        await check_added(here, command, deployment, spec)
+
+
+def check_isolation(state: State, spec: Spec) -> None:
+    """Raise ``CommandError`` if ``spec`` would connect a service that has the settings of another application."""
+    if exposed := exposed_services(spec):
+        cause = f"{exposed[0]} has the settings of {state.original or spec.copy_of}, which may run only in isolation"
+        raise CommandError(
+            ErrorCode.REFUSED, f"cannot change {spec.name}: {cause}", "deploy a file with all its services"
+        )

@@ -8,8 +8,7 @@ from gary.core.commands.command import Command
 from gary.core.commands.deploy import replication_check
 from gary.core.commands.deploy import warnings as deploy_warnings
 from gary.core.commands.deploy.client_notes import client_notes
-from gary.core.commands.deploy.data_check import check_data_stays_reachable
-from gary.core.commands.deploy.database_check import check_databases_stay
+from gary.core.commands.deploy.data_check import add_data_consequences
 from gary.core.commands.deploy.mount_planning import max_rooms
 from gary.core.commands.deploy.tie_check import tied_services
 from gary.core.commands.networks import network_json
@@ -19,6 +18,7 @@ from gary.core.commands.replies import update_json
 from gary.core.commands.replies.backup_json import deploy_notes
 from gary.core.commands.volumes.mounts.initial_contents import MountPlan
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.generations.proposals import CheckedSpec
 from gary.core.deployments.volumes.chosen_locations import with_locations
 from gary.model.identity import DeploymentId
 from gary.protocol import operations as ops
@@ -34,19 +34,16 @@ def plan_change(
     command: Command,
     id: DeploymentId,
     state: State | None,
-    spec: Spec,
+    checked: CheckedSpec,
     seeding: MountPlan,
     rollback: DeployDetails,
 ) -> DeployReply:
-    """Return the plan for going from ``state``, which is None for a new deployment, to ``spec``.
+    """Return the plan for going from ``state``, which is None for a new deployment, to a new spec.
 
-    ``generation`` is 1, and ``durable_on`` is empty. Raises ``CommandError`` if the change endangers data.
+    ``generation`` is 1, and ``durable_on`` is empty.
     """
-    old = None if state is None else state.spec
-    # A restore, and a restart with --recreate, are asked to replace containers.
-    is_edit = command.operation in (ops.DEPLOY, ops.ROLLBACK, ops.SCALE) and not command.has_flag("new_data")
-    if is_edit and state is not None and not state.drill:
-        check_databases_stay(state, spec, here.cluster.display_name)
+    old, spec = None if state is None else state.spec, checked.spec
+    notes = checked.notes if command.operation is ops.DEPLOY else ()
     mounts_before = {service.name: service.mounts for service in old.services} if old else {}
     unreachable = _notes_on_unreachable_data(here, id) if old is None else ()
     planned: DeployReply = {
@@ -58,7 +55,7 @@ def plan_change(
             {"service": change.service, "action": change.action.value, "detail": change.detail}
             for change in changes(old, spec)
         ],
-        "notes": [*deploy_notes(old, spec), *client_notes(old, spec), *unreachable, *seeding.notes],
+        "notes": [*deploy_notes(old, spec), *client_notes(old, spec), *unreachable, *seeding.notes, *notes],
         "with_new_mounts": [each.name for each in spec.services if each.mounts != mounts_before.get(each.name, ())],
         "durable_on": [],
         # All live hosts are considered, because the replicas have not been placed yet.
@@ -81,25 +78,20 @@ def plan_change(
     if seeding.host_paths:
         planned["host_paths"] = seeding.host_paths
     _plan_replication(here, State() if state is None else state, spec, command, planned, seeding)
+    planned["warnings"] += checked.warnings
     return planned
 
 
 def _plan_replication(
     here: CommandedNode, state: State, spec: Spec, command: Command, planned: DeployReply, seeding: MountPlan
 ) -> None:
-    """Add to ``planned`` what a deploy means for the application's data. Raises ``CommandError``.
-
-    A restore is never refused, because it may have to run on the only host that is left.
-    """
+    """Add to ``planned`` what a deploy means for the application's data."""
     regroups = command.operation is ops.SCALE and replication_check.newly_replicated(state.spec, spec)
     if state.drill or (command.operation not in (ops.DEPLOY, ops.ROLLBACK) and not regroups):
         return
     cluster, old = here.cluster, state.spec
-    replication_check.check_separate_homes(state, spec)
-    bound = check_data_stays_reachable(here, with_locations(state, seeding.locations), spec, planned)
-    replication_check.check_exclusions(old, spec)
+    bound = add_data_consequences(here, with_locations(state, seeding.locations), spec, planned)
     rooms = replication_check.participants(map(cluster.profile, sorted(cluster.alive)))
-    replication_check.check_failover_possible(old, spec, rooms)
     planned["notes"] += replication_check.replication_notes(old, spec)
     planned["warnings"] += replication_check.replication_warnings(spec)
     waiting = {*seeding.waiting, *bound}

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from gary.core.commands.command import Command
 from gary.core.deployments.backups.restores import restore_of, unfinished
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import State
@@ -18,12 +17,12 @@ from gary.spec.replication_faults import replication_faults, with_groups
 from gary.spec.repositories import Backend, backend_of, repository, restore_source
 
 
-def check_backup_secret(spec: Spec, command: Command) -> None:
+def check_backup_secret(spec: Spec, *, is_dry_run: bool) -> None:
     """Raise ``CommandError`` unless the secret of the spec's backup settings has what their repository needs."""
     if (backup := restore_source(spec)) is None:
         return
     secret = backup.secret
-    if secret.payload is None and secret.external and command.has_flag("dry_run"):
+    if secret.payload is None and secret.external and is_dry_run:
         return  # A dry run does not fetch external secrets.
     try:
         repository(backup.repository, b"" if secret.payload is None else secret.payload.data or b"")

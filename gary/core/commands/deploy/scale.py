@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 from gary.core.commands.command import Command
 from gary.core.commands.deploy.generations import change
 from gary.core.commands.deploy.mount_planning import _grouped
-from gary.core.commands.deploy.needs_check import check_needs
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.volumes.mounts.path_search import PathSearchResult
 from gary.core.deployments.deployment import Deployment
@@ -32,10 +31,6 @@ async def scale(here: CommandedNode, command: Command, deployment: Deployment) -
     spec = checked_scale(state, command["services"])
     if any(service.group for service in state.services.values()):
         spec, _ = _grouped(here, state, spec, PathSearchResult(), set())
-    await check_needs(here, state, spec)
-    if deployment.state.effective != state.effective:
-        message = f"cannot scale {state.name}: the deployment changed while the hosts were checked"
-        raise CommandError(ErrorCode.CONFLICT, message, "nothing was changed; try again")
     return await change(here, deployment, spec, command)
 
 

@@ -21,7 +21,7 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.volumes.data_places import stored_data
 from gary.model.errors import CommandError, ErrorCode
 from gary.spec import DEFAULT_NETWORK, Network, Service, Spec, SpecError
-from gary.spec.domains import declared_domains
+from gary.spec.faults import route_clashes
 from gary.spec.replica_data import divided_data_faults
 from gary.spec.revisions import revised
 from gary.spec.tie_faults import tie_faults
@@ -91,13 +91,7 @@ def _clashes(own: Spec, rest: Spec, *, is_drill: bool) -> Iterator[tuple[str, st
         for network in (replace(each, key="") for each in _joined(rest, [other])):
             if wanted.get(network.name, network) != network:
                 yield f"that would also change the network {network.name} of {other.name}", other.name
-        for service in own.services:
-            for domain in sorted({*declared_domains(service)} & {*declared_domains(other)}):
-                yield f"{other.name} has the domain {domain}", other.name
-            for first, second in ((service, other), (other, service)):
-                taken = {(port.host, port.protocol) for port in first.ingress}
-                for port in (each for each in (*second.ingress, *second.ports) if (each.host, each.protocol) in taken):
-                    yield f"{other.name} has the port {port.host}/{port.protocol}", other.name
+    yield from route_clashes(own.services, rest.services)
 
 
 def _refusal(names: Collection[str], cause: str, *needed: str) -> CommandError:

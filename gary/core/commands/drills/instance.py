@@ -6,10 +6,12 @@ from collections.abc import Mapping
 
 from gary.core.commands.command import Command
 from gary.core.commands.deploy.generations import DURABLE_WAIT_S, first_document, store_new
+from gary.core.commands.deploy.spec_checks import check_spec
 from gary.core.commands.drill_guard import checked_isolation
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.volumes.mounts.initial_contents import MountPlan
 from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.jobs.restored_jobs import split_done_jobs
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import Slot
 from gary.spec import Spec
@@ -39,7 +41,9 @@ async def create_drill(
     if (engine := here.engines.main_engine()) is not None and engine.ignores_networks:
         message = f"{failure}: the container engine on {here.settings.name} cannot isolate a drill in private networks"
         raise CommandError(ErrorCode.REFUSED, message, "drills need Docker")
-    document = first_document(here, id, spec, None, MountPlan(), None, command, hostnames)
+    spec, done_jobs = split_done_jobs(spec)
+    checked = await check_spec(here, command, None, spec)
+    document = first_document(here, id, checked, done_jobs, None, MountPlan(), None, command, hostnames)
     deployment, change = store_new(here, id, document)
     await here.tasks.timeout(deployment.sync.durable(change, lambda: 1), DURABLE_WAIT_S)
     return deployment

@@ -80,7 +80,8 @@ def updates(state: State, view: ClusterView) -> list[UpdateRow]:
 def _update(state: State, view: ClusterView, service: Service) -> UpdateRow:
     failed, rollback = failed_updates(state, view, service), state.updates.rolled_back.get(service.name)
     reason = f"{failed[0].slot}: {failed[0].reason}" if failed else ""
-    is_paused = is_halted(state, view, service) and due_rollback(state, view, service) is None
+    refusal = next(filter(None, (status.rollback_refusal for status in failed)), "")
+    is_paused = is_halted(state, view, service) and (bool(refusal) or due_rollback(state, view, service) is None)
     blocker = _blocker(state, view, service)
     is_under_way = not (is_paused or blocker) and _has_update_in_progress(state, view, service)
     if rollback is not None:
@@ -94,7 +95,7 @@ def _update(state: State, view: ClusterView, service: Service) -> UpdateRow:
     elif is_paused:
         phase = "paused"
         if plan(state, service).failure_action is FailureAction.ROLLBACK:
-            reason += "; cannot roll back automatically: use 'gary rollback'"
+            reason += f"; cannot roll back automatically: {refusal and refusal + '; '}use 'gary rollback'"
     elif blocker:
         phase, reason = "paused", blocker
     else:

@@ -1,26 +1,32 @@
-"""Write the generations that no command writes: a merge, a rollback, and new values of secrets."""
+"""Write the generations that no command writes: a merge, a rollback, and new values of secrets.
+
+Each is a proposal until it has passed the checks of a deploy. A refused one is reported, and checked again later.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 
 from gary.core.deployments.documents.document_sync import DocumentSync
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.adjustments import MERGE, due_merge
-from gary.core.deployments.generations.external_secret_values import origins, with_newer_values
+from gary.core.deployments.generations.external_secret_values import Value, origins, with_newer_values
 from gary.core.deployments.generations.generation_clocks import clock_for
 from gary.core.deployments.generations.history import add_generation
 from gary.core.deployments.generations.history_records import Cause
+from gary.core.deployments.generations.proposals import Proposal, Proposals
 from gary.core.deployments.generations.releases import AUTOMATIC_ROLLBACK
 from gary.core.deployments.generations.secret_access import SEED_SIZE_BYTES
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import live_members
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.core.deployments.updates.automatic_rollback import rollback_plan
+from gary.core.deployments.updates.automatic_rollback import RollbackPlan, rollback_plans
 from gary.core.deployments.volumes.missing_mount_directories import without_used_directories
-from gary.model.identity import DeploymentId, Generation, rendezvous
-from gary.spec import Spec, SpecError
+from gary.model.identity import DeploymentId, Generation, rendezvous, service_of
+from gary.spec import Spec
 from gary.spec.external import external_files
 
 STEP_IN_S = 3.0
@@ -40,7 +46,10 @@ class AutomaticDeploys:
         self._sync = sync
         self._view = view
         self._due_since: float | None = None
-        self._refused: Spec | None = None
+        self._merges, self._rollbacks, self._values = (
+            Proposals(here.clock, partial(here.check_change, id), partial(here.evaluate, id), self._report_refusal)
+            for _ in range(3)
+        )
         self._objections: Mapping[str, str] = {}
         self._merged: object = None
         """What the last search for a merge depended on."""
@@ -51,11 +60,14 @@ class AutomaticDeploys:
         inputs = state.effective, state.adjustments, state.restores, len(state.specs)
         if inputs == self._merged or not (state.adjustments or state.restores) or here.is_expelled:
             return
-        self._merged = inputs
         if (due := due_merge(state)) is None:
+            self._merged = inputs
+            return
+        proposal = Proposal("merge the changes of nodes that had not received each other's", due.spec)
+        if (allowed := self._merges.first_allowed(state.effective, [proposal])) is None:
             return
         draft, generation = self._sync.document.draft(), self._next_generation(MERGE)
-        add_generation(draft, state, self._view(), generation, due.spec, self._cause(MERGE))
+        add_generation(draft, state, self._view(), generation, allowed[1], self._cause(MERGE))
         for record in due.applied:
             draft.adjust(replace(record, generation=generation))
         self._sync.write(draft, now)
@@ -72,11 +84,13 @@ class AutomaticDeploys:
         """Write a generation that rolls back the services whose update has failed. Return whether one was written."""
         state = self._sync.state
         may_be_due = (state.updates.failed or state.updates.rolled_back) and self._sync.is_synced
-        due = rollback_plan(state, self._view()) if may_be_due and not self._node.is_expelled else None
-        if due is None:
+        if not (plans := rollback_plans(state, self._view()) if may_be_due and not self._node.is_expelled else []):
             return False
-        draft = self._sync.document.draft()
-        add_generation(draft, state, self._view(), due.generation, due.spec, self._cause(AUTOMATIC_ROLLBACK))
+        if (allowed := self._rollbacks.first_allowed(state.effective, list(map(_proposal_of, plans)))) is None:
+            self._record_refusals(plans, now)
+            return False
+        due, draft = plans[allowed[0]], self._sync.document.draft()
+        add_generation(draft, state, self._view(), due.generation, allowed[1], self._cause(AUTOMATIC_ROLLBACK))
         for rollback in due.rollbacks:
             draft.roll_back(rollback)
             message = (
@@ -86,6 +100,22 @@ class AutomaticDeploys:
             self._node.events.tell("deploy", message, deployment=self._sync.state.name)
         self._sync.write(draft, now)
         return True
+
+    def _record_refusals(self, plans: Sequence[RollbackPlan], now: float) -> None:
+        """Let every member's status say why an update stays paused. The first cause is kept (rule 6)."""
+        refusals = {
+            each.service: self._rollbacks.refusal(_proposal_of(plan)) for plan in plans for each in plan.rollbacks
+        }
+        draft = self._sync.document.draft()
+        for status in self._sync.state.updates.failed:
+            refusal = refusals.get(service_of(status.slot), "")
+            if refusal and status.node == self._node.node and not status.rollback_refusal:
+                draft.record_update_status(replace(status, rollback_refusal=refusal))
+        if draft:
+            self._sync.write(draft, now)
+
+    def _report_refusal(self, proposal: Proposal, cause: str) -> None:
+        self._node.events.tell("deploy", f"cannot {proposal.what}: {cause}", deployment=self._sync.state.name)
 
     def _cause(self, action: str) -> Cause:
         return Cause(action, self._node.cluster.display_name(self._node.node), int(self._node.clock.wall_s()))
@@ -102,14 +132,11 @@ class AutomaticDeploys:
             return
         assert state.spec is not None
         assert state.effective is not None
-        here, view, draft = self._node, self._view(), self._sync.document.draft()
+        here, view = self._node, self._view()
         members = live_members(state, view)
         self._report_objections()
-        spec = with_newer_values(state.spec, here.secrets.values_for(state))
-        has_new_value = _versions(spec) != _versions(state.spec)
-        # Any new generation retries what has failed, and ends a rollback. A token alone is no reason for that.
-        must_wait = not has_new_value and (state.is_failing or bool(state.updates.rolled_back))
-        if spec in (state.spec, self._refused) or must_wait or here.node not in members:
+        proposals = _proposed_values(state, here.secrets.values_for(state))
+        if not proposals or here.node not in members:
             self._due_since = None
             return
         if self._due_since is None:
@@ -118,21 +145,14 @@ class AutomaticDeploys:
         if now < (due_at := self._due_since + rank * STEP_IN_S * here.pace):
             wake_up.by(due_at)
             return
-        self._due_since = None
-        changed = [name for name, origin in origins(spec).items() if origin != state.secrets[name]]
-        what, action = ("value of", "secret") if has_new_value else ("list of keys for", "access")
-        change = f"the new {what} secret {', '.join(sorted(changed or state.secrets))}"
-        generation = self._next_generation(action)
-        try:
-            add_generation(draft, state, view, generation, without_used_directories(state, spec), self._cause(action))
-        except SpecError as error:
-            self._refused = spec
-            message = f"cannot apply {change}: the resulting spec {error.reason}; set a smaller value"
-        else:
-            message = f"generation {state.number(state.effective) + 1} applies {change}"
+        if (allowed := self._values.first_allowed(state.effective, proposals)) is None:
+            return
+        self._due_since, (index, checked), draft = None, allowed, self._sync.document.draft()
+        action = "secret" if _versions(checked.spec) != _versions(state.spec) else "access"
+        add_generation(draft, state, view, self._next_generation(action), checked, self._cause(action))
+        message = f"generation {state.number(state.effective) + 1} applies {_change(state, proposals[index].spec)}"
         here.events.tell("deploy", message, deployment=state.name)
-        if draft:
-            self._sync.write(draft, now)
+        self._sync.write(draft, now)
 
     def _add_seed(self, now: float) -> None:
         """In the document of a secret, write the seed for its tokens once one is needed."""
@@ -148,6 +168,33 @@ class AutomaticDeploys:
         for name, objection in sorted(self._objections.items() - before.items()):
             message = f"{state.name} gets no new values of secret {name}: {objection}"
             self._node.events.tell("deploy", message, deployment=state.name)
+
+
+def _proposal_of(plan: RollbackPlan) -> Proposal:
+    names = ", ".join(each.service for each in plan.rollbacks) or "the services that other nodes have rolled back"
+    return Proposal(f"roll back {names}", plan.spec, plan.earlier)
+
+
+def _proposed_values(state: State, values: Mapping[str, Value]) -> list[Proposal]:
+    """Return the spec with all new ``values``, then with each alone, so that a refused one holds back no other."""
+    assert state.spec is not None
+    if (whole := with_newer_values(state.spec, values)) == state.spec:
+        return []
+    # Any new generation retries what has failed, and ends a rollback. A token alone is no reason for that.
+    needs_value = state.is_failing or bool(state.updates.rolled_back)
+    alone = [with_newer_values(state.spec, {name: values[name]}) for name in sorted(values)]
+    return [
+        Proposal(f"apply {_change(state, spec)}", without_used_directories(state, spec))
+        for spec in (whole, *(each for each in alone if each not in (state.spec, whole)))
+        if not needs_value or _versions(spec) != _versions(state.spec)
+    ]
+
+
+def _change(state: State, spec: Spec) -> str:
+    assert state.spec is not None
+    changed = [name for name, origin in origins(spec).items() if origin != state.secrets[name]]
+    what = "value of" if _versions(spec) != _versions(state.spec) else "list of keys for"
+    return f"the new {what} secret {', '.join(sorted(changed or state.secrets))}"
 
 
 def _versions(spec: Spec) -> list[str]:

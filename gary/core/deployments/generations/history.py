@@ -12,6 +12,7 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.adjustments import adjustments_by
 from gary.core.deployments.generations.generation_clocks import command_clock
 from gary.core.deployments.generations.history_records import Cause, HistoryRecord, Outcome
+from gary.core.deployments.generations.proposals import CheckedSpec
 from gary.core.deployments.generations.releases import (
     earlier_releases,
     generations,
@@ -42,15 +43,16 @@ def add_generation(
     state: State,
     view: ClusterView,
     generation: Generation,
-    spec: Spec,
+    checked: CheckedSpec,
     cause: Cause,
     named: Container[str] = (),
     done_jobs: tuple[str, ...] = (),
 ) -> None:
-    """Add ``generation`` and its records to ``draft``. Raises ``SpecError`` if the spec is too large.
+    """Add ``generation`` and its records to ``draft``. Nothing else writes a spec.
 
     ``named``: the services that the command is for. ``done_jobs``: those that count as completed without a run.
     """
+    spec = checked.spec
     if not state.specs:
         draft.raise_format(formats.READS)
     draft.deploy(generation, spec)

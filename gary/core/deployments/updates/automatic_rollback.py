@@ -31,18 +31,22 @@ class RollbackPlan:
     generation: Generation
     spec: Spec
     rollbacks: tuple[Rollback, ...]
+    earlier: tuple[Spec, ...]
 
 
-def rollback_plan(state: State, view: ClusterView) -> RollbackPlan | None:
-    """Return the rollback that this node must write now; None if none is due or another node is responsible."""
+def rollback_plans(state: State, view: ClusterView) -> list[RollbackPlan]:
+    """Return the rollback that this node must write now, then that of each service alone in case it is refused."""
     if state.effective is None or not (state.updates.failed or state.updates.rolled_back):
-        return None
+        return []
     own = (service for service in state.services.values() if _is_responsible(state, view, service))
-    due = tuple(filter(None, (due_rollback(state, view, service) for service in own)))
-    every = (*state.updates.rolled_back.values(), *due)
-    clock = _origin(state).clock + len(every)
-    spec = _restored(state, every) if clock > state.effective.clock else None
-    return None if spec is None else RollbackPlan(Generation(state.effective.instance, clock, view.node), spec, due)
+    due, plans = tuple(filter(None, (due_rollback(state, view, service) for service in own))), []
+    for new in dict.fromkeys((due, *((each,) for each in due), ())):
+        every = (*state.updates.rolled_back.values(), *new)
+        clock = _origin(state).clock + len(every)
+        if clock > state.effective.clock and (spec := _restored(state, every)):
+            earlier = tuple(state.specs[before] for before in dict.fromkeys(each.before for each in every))
+            plans.append(RollbackPlan(Generation(state.effective.instance, clock, view.node), spec, new, earlier))
+    return plans
 
 
 def due_rollback(state: State, view: ClusterView, service: Service) -> Rollback | None:

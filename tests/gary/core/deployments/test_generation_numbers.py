@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from gary.core.deployments.generations.generation_numbers import decode_numbering, encode_numbering
 from gary.core.deployments.generations.history import PLACEHOLDERS_KEPT, add_generation
 from gary.core.deployments.generations.history_records import Cause
+from gary.core.deployments.generations.proposals import CheckedSpec
 from gary.model.formats import READS
 from gary.model.identity import Generation
 from tests.gary.epochs import begin, meet, write
@@ -18,7 +19,10 @@ from tests.gary.facts import G1, G2, INSTANCE, A, B, C, Copy, promise, spec, vie
 
 def deploy(copy, clock):
     generation, state = Generation(INSTANCE, clock << 16, copy.node), copy.document.state
-    write(copy, lambda draft: add_generation(draft, state, view(), generation, spec(), Cause("deploy", "h", 0)))
+    write(
+        copy,
+        lambda draft: add_generation(draft, state, view(), generation, CheckedSpec(spec()), Cause("deploy", "h", 0)),
+    )
     return generation
 
 

@@ -13,7 +13,8 @@ from gary.core.commands.replies.update_json import updates, warnings
 from gary.core.deployments.documents.document_compaction import facts_to_copy
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.history import ROLLBACKS_KEPT
-from gary.core.deployments.updates.automatic_rollback import rollback_plan
+from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.deployments.updates.automatic_rollback import RollbackPlan, rollback_plans
 from gary.core.deployments.updates.update_records import UpdateStage, UpdateStatus
 from gary.model.identity import Generation, NodeId, next_clock
 from gary.spec import FailureAction, Mount, MountType, Order, Port, Update
@@ -28,6 +29,10 @@ failures = st.lists(st.sampled_from(NAMES), unique=True, min_size=1)
 
 def failure(node: NodeId, name: str, generation: Generation = G2) -> UpdateStatus:
     return UpdateStatus(node, f"{name}/1", generation, G1, G1, UpdateStage.FAILED, "it ended")
+
+
+def rollback_plan(doc_state: State, seen: ClusterView) -> RollbackPlan | None:
+    return next(iter(rollback_plans(doc_state, seen)), None)
 
 
 def decided(doc_state: State, node: NodeId) -> State:
