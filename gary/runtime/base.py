@@ -171,7 +171,7 @@ class Volume:
 
     - ``labels``: the slot (replica) that the volume was created for, or else the slot of a Gary container that mounts
       it. None if neither is known. Several slots may share a named volume.
-    - ``application``: the deployment's name, or empty if unknown. Gary 0.1 did not label volumes, so for those it is
+    - ``application``: the deployment's name, or empty if unknown. For a volume without labels, it is
       the part of the volume's name before the first underscore.
     - ``target``: the path at which the volume was first mounted, or empty if unknown.
     - ``in_use``: a running or stopped container mounts the volume.

@@ -50,8 +50,8 @@ class ComposeContainer(TypedDict):
     image_id: str
     is_running: bool
     data: list[ComposeData]
-    left_files: NotRequired[LeftFiles]
-    has_finished: NotRequired[bool]
+    left_files: LeftFiles
+    has_finished: bool
 
 
 class TakeOverFields(TypedDict):

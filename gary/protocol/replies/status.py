@@ -274,7 +274,7 @@ class ServiceVersion(TypedDict):
     generation: int
 
 
-class VersionedFields(TypedDict, total=False):
+class OccasionalFields(TypedDict, total=False):
     """A status has these only if they are not empty."""
 
     bound_by_anonymous_volumes: list[str]
@@ -282,7 +282,7 @@ class VersionedFields(TypedDict, total=False):
     mixed_versions: list[ServiceVersion]
 
 
-class DocumentStatus(VersionedFields, NetworkField):
+class DocumentStatus(OccasionalFields, NetworkField):
     """The part of a status that follows from the document and the members' reports. ``failures`` are newest first.
 
     ``stamp`` identifies the deploy. ``unlisted`` counts, for each service, the unassigned slots that a brief status
@@ -307,7 +307,6 @@ class DocumentStatus(VersionedFields, NetworkField):
     external_secrets: list[str]
     missing: list[MissingRow]
     data: list[DataRow]
-    cannot_read: list[str]
     resilience: Resilience
 
 

@@ -58,7 +58,7 @@ def a_status(state: str, *slots: Mapping[str, object], generation: int = 1, **mo
     healthy = sum(slot["state"] == "healthy" for slot in slots)
     empty = (
         *("domains", "failures", "updates", "ingress", "addresses", "operators", "external_secrets", "missing", "data"),
-        *("cannot_read", "images", "moves", "schedules", "large_files", "networks", "without_network", "one_offs"),
+        *("images", "moves", "schedules", "large_files", "networks", "without_network", "one_offs"),
         *("grants", "violations"),
     )
     return {

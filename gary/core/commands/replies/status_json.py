@@ -47,9 +47,9 @@ if TYPE_CHECKING:
         DocumentStatus,
         DomainRow,
         FailureRow,
+        OccasionalFields,
         PinRow,
         VariantRow,
-        VersionedFields,
     )
 
 
@@ -86,7 +86,7 @@ def status(
         {**failure, "node_name": names(node)} for node, own in reports.items() for failure in own.get("failures", ())
     ]
     bound = services_with_anonymous_data(state)
-    optional: VersionedFields = {"bound_by_anonymous_volumes": bound} if bound else {}
+    optional: OccasionalFields = {"bound_by_anonymous_volumes": bound} if bound else {}
     if with_databases := services_with_databases(state):
         optional["bound_by_databases"] = with_databases
     if mixed := mixed_versions(state):
@@ -147,7 +147,6 @@ def status(
         ),
         "data": data(state, names, reports),
         **optional,
-        "cannot_read": sorted(map(names, view.behind)),
         "resilience": {"wanted": resilience(state, view), "have": len(live_members(state, view))},
         **network(state, view, names),
     }

@@ -52,7 +52,7 @@ class ContainerWatch:
         self, state: State, containers: Containers, due: DueSlots, now: float, wake_up: WakeUp
     ) -> None:
         """Update the restart counters of the ``due`` slots from their containers, and report failed containers."""
-        self._slots.facts.observe(state, containers, now, wake_up)
+        self._slots.facts.observe(containers)
         stopped = self._observe_manual_stops(state, containers, due)
         own, paused = state.promises_of(self._node.node), self._slots.paused(state)
         own_slots = {promise.slot for promise in own}

@@ -8,7 +8,6 @@ from typing import Protocol
 
 from gary.core.deployments.containers.dependency_outages import DependencyOutages
 from gary.core.deployments.containers.reconciler import Containers
-from gary.core.deployments.containers.unconfirmed_slots import UnconfirmedSlots
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.promises import Promise
 from gary.core.deployments.documents.state import State
@@ -19,7 +18,6 @@ from gary.core.deployments.networks.attachments import (
     reason_to_decline,
 )
 from gary.core.deployments.networks.renumbering import Renumbering
-from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode, MissingContent
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.slot_needs import files_of
@@ -62,17 +60,13 @@ class FactSource:
         self.renumbering = renumbering
         self.view = view
         self.slots = slots
-        self.unconfirmed = UnconfirmedSlots(sync.durable_promises)
         self.ran_on_hold: set[Slot] = set()
 
-    def observe(self, state: State, containers: Containers, now: float, wake_up: WakeUp) -> None:
+    def observe(self, containers: Containers) -> None:
         """Note the slots that run although this node may be outdated. They may start again."""
         if self.here.is_on_hold:
             present = (container for each in containers.values() for container in each)
             self.ran_on_hold.update(c.labels.slot for c in present if c.state is ContainerState.RUNNING)
-        if self.unconfirmed.slots:
-            is_synced = self.sync.is_synced_with_all
-            self.unconfirmed.observe(containers, now, wake_up, is_refusing=False, is_synced=is_synced)
 
     def about(self, state: State, slot: Slot, service: Service, view: ClusterView | None = None) -> LaunchFacts:
         """Return the facts about a container of ``service`` on ``slot``. Pass ``view`` if it is at hand."""
@@ -134,10 +128,6 @@ class LaunchFacts:
     @cached_property
     def is_synced_with_all(self) -> bool:
         return self._source.sync.is_synced_with_all
-
-    @cached_property
-    def is_unconfirmed(self) -> bool:
-        return self._source.unconfirmed.must_wait(self.state, self.view, self.slot, self.service)
 
     @cached_property
     def is_paused(self) -> bool:

@@ -57,7 +57,6 @@ class ObstacleCode(Enum):
     NO_RANGE = auto()
     CONTENT = auto()
     DATA = auto()
-    UNCONFIRMED = auto()
     TAKE_OVER = auto()
     DEPENDENCY = auto()
     NETWORK = auto()
@@ -119,11 +118,6 @@ def _slot_on_hold(facts: LaunchFacts) -> str:
     return waiting_for("other nodes to accept this node's certificate; see 'gary doctor'") if is_held else ""
 
 
-def _unconfirmed(facts: LaunchFacts) -> str:
-    awaited = "the upgrade of an older node, which may run it; see 'gary doctor'"
-    return waiting_for(awaited) if facts.is_unconfirmed else ""
-
-
 def _take_over(facts: LaunchFacts) -> str:
     if not facts.state.take_over:
         return ""
@@ -176,7 +170,6 @@ RULES = (
     Rule(ObstacleCode.DATA, Purpose.SLOT, _failing_data, may_move=True),
     # Waits.
     Rule(ObstacleCode.ON_HOLD, Purpose.SLOT, _slot_on_hold),
-    Rule(ObstacleCode.UNCONFIRMED, Purpose.SLOT, _unconfirmed),
     Rule(ObstacleCode.TAKE_OVER, Purpose.START, _take_over),
     Rule(ObstacleCode.DEPENDENCY, Purpose.SLOT, lambda f: awaited_before_start(f.state, f.view, f.own)),
     Rule(ObstacleCode.DEPENDENCY, Purpose.SLOT, _awaited_here),

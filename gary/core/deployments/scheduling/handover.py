@@ -237,7 +237,7 @@ class SlotHandovers:
         """Whether ``slot`` must wait for this node while it is down, although no record makes this its home node.
 
         That is so until its anonymous volumes are known to be unwritten. Even then a draining host is expected to come
-        back. Gary 0.16 ignores the home record of a slot that has only anonymous volumes.
+        back.
         """
         if slot in state.data.bound_by_adoption:
             return True

@@ -5,7 +5,7 @@ unmount disks, and the engine then creates an empty directory. So each container
 or started, and so does each move, backup and import, which would spread the empty directory.
 
 The gate also looks after every change of the containers, and with the deployment's periodic evaluation. That is how it
-learns the directories, also of containers that an older agent has started. Replicated data needs no records here,
+learns the directories, also of containers that were started without a record. Replicated data needs no records here,
 because its group checks the store.
 """
 

@@ -153,14 +153,6 @@ CONDITIONS = {
         {SLOT: AWAITS_CERTIFICATE, Purpose.ONE_OFF: REFUSED_ON_HOLD},
     ),
     "a replica was running on hold": (given(is_on_hold=True, ran_on_hold=True), {Purpose.ONE_OFF: REFUSED_ON_HOLD}),
-    "a refused member may run it": (
-        given(is_unconfirmed=True),
-        {
-            SLOT: expected(
-                Code.UNCONFIRMED, waiting_for("the upgrade of an older node, which may run it; see 'gary doctor'")
-            )
-        },
-    ),
     "Compose still serves": (
         taking_over,
         {SLOT | OTHER_STARTS: expected(Code.TAKE_OVER, waiting_for("the take-over from Docker Compose: no answer"))},
