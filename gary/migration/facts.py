@@ -7,22 +7,33 @@ from typing import Any, Final
 
 from gary.core.deployments.documents.document_entries import SPECS, Place
 from gary.core.deployments.documents.fact_values import pack, unpack
-from gary.migration import access, promise_marks, reason_texts, service_labels, special_values
+from gary.migration import (
+    access,
+    promise_marks,
+    reason_texts,
+    service_labels,
+    special_values,
+    stored_groups,
+    trailing_fields,
+)
 from gary.migration.specs import migrated_spec
 from gary.spec import encode
 
 STEPS: Final[Mapping[str, tuple[Callable[[str, Any], Any], ...]]] = {
     "promises": (promise_marks.marks_to_fields, reason_texts.promise),
     "endings": (reason_texts.ending,),
-    "runs": (reason_texts.runs,),
-    "trials": (reason_texts.quoting_fact,),
+    "runs": (reason_texts.runs, trailing_fields.runs),
+    "trials": (reason_texts.quoting_fact, trailing_fields.trial),
+    "history": (trailing_fields.history,),
+    "takeovers": (trailing_fields.take_over,),
+    "groups": (stored_groups.entry,),
     "rollbacks": (reason_texts.quoting_fact,),
     "crashes": (reason_texts.quoting_fact,),
     "members": (special_values.membership,),
     "memory": (special_values.memory,),
     "volumes": (special_values.location,),
-    "backups": (special_values.backup,),
-    "restores": (special_values.restore,),
+    "backups": (trailing_fields.backup,),
+    "restores": (trailing_fields.restore,),
     "adjustments": (service_labels.adjustment,),
     "guests": (access.endpoint,),
     "operators": (access.grant,),

@@ -1,9 +1,10 @@
-"""Give a field to what format 8 said through a special value, and add the fields that earlier writers lacked. No IO."""
+"""Give a field to what format 8 said through a special value. No IO."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Any, Final
+
+from gary.migration.trailing_fields import completed
 
 _TURN_OF_RUN: Final = 1 << 20
 _NO_HOST: Final = "0" * 32
@@ -33,23 +34,10 @@ def memory(key: str, fields: list[Any]) -> list[Any]:
 
 def location(key: str, fields: list[Any]) -> list[Any]:
     """The turn of a run's claim stays, so that its rank does."""
-    return _completed(fields, 5, ["", fields[4] == _TURN_OF_RUN])
+    return completed(fields, 5, ["", fields[4] == _TURN_OF_RUN])
 
 
 def retained_homes(homes: Any) -> Any:
     if not isinstance(homes, list) or not all(isinstance(home, list) and len(home) >= 6 for home in homes):
         return homes
-    return [_completed(home, 6, ["", False, "", "", home[2] == _TURN_OF_RUN]) for home in homes]
-
-
-def backup(key: str, fields: list[Any]) -> list[Any]:
-    return _completed(fields, 9, [[0, 0, 0, ""], [0, 0]])
-
-
-def restore(key: str, fields: list[Any]) -> list[Any]:
-    return _completed(fields, 7, [[[], []], ["", [], [], [], []]])
-
-
-def _completed(fields: list[Any], fixed: int, defaults: Sequence[Any]) -> list[Any]:
-    """Return ``fields`` with the ``defaults`` that it lacks after the first ``fixed`` ones."""
-    return [*fields, *defaults[len(fields) - fixed :]]
+    return [completed(home, 6, ["", False, "", "", home[2] == _TURN_OF_RUN]) for home in homes]

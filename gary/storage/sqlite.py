@@ -54,7 +54,7 @@ A step must stay compatible with every version that Gary can be downgraded to. I
 _NEEDED = ("format", "needed")
 """The kind and key of the record that stores the format from the last ``Need``. They are the same in every schema."""
 _GUARD = f"""
-    CREATE TRIGGER guard BEFORE INSERT ON record WHEN NEW.checked IS NULL
+    CREATE TRIGGER IF NOT EXISTS guard BEFORE INSERT ON record WHEN NEW.checked IS NULL
     BEGIN SELECT RAISE(ABORT, 'a later version of Gary has written here what this one cannot read; {ADVICE}'); END
 """
 """A trigger that locks out an agent that does not check the format. It exits with this message at its first write.
@@ -221,11 +221,8 @@ def _put(connection: sqlite3.Connection, kind: str, key: str, value: bytes) -> N
 
 
 def _need(connection: sqlite3.Connection, format: int) -> None:
-    """Store the minimum ``format``, and add or remove ``_GUARD``."""
     _put(connection, *_NEEDED, str(format).encode())
-    connection.execute("DROP TRIGGER IF EXISTS guard")
-    if format > FIRST:
-        connection.execute(_GUARD)
+    connection.execute(_GUARD)
 
 
 def _needed(connection: sqlite3.Connection) -> int:

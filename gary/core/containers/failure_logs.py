@@ -42,7 +42,7 @@ class Failure:
 
     ``run`` identifies one run of one container. ``generation`` and ``fingerprint`` come from the container's labels.
     ``at_s`` is the Unix time when this node noticed the failure. ``check_output`` is the output of the failed health
-    check. ``times_ns`` has the Unix time of each line, or 0 if it is unknown. A record may have none.
+    check. ``times_ns`` has the Unix time of each line, or 0 if it is unknown.
     """
 
     run: str
@@ -53,10 +53,6 @@ class Failure:
     check_output: str = ""
     lines: tuple[Line, ...] = ()
     times_ns: tuple[int, ...] = ()
-
-    def timed_lines(self) -> list[tuple[Line, int]]:
-        times_ns = self.times_ns if len(self.times_ns) == len(self.lines) else (0,) * len(self.lines)
-        return list(zip(self.lines, times_ns, strict=True))
 
 
 @dataclass(slots=True)

@@ -426,7 +426,7 @@ class Participant:
     def awaited_scrub(self) -> int:
         """The number of the scrub of this node's copy for which the home waits, or 0."""
         report = self.report_of(self.record.home, since=self.now - WAIT_S)
-        asked = 0 if report is None or report.scrub is None else report.scrub.asked
+        asked = 0 if report is None else report.scrub.asked
         return 0 if asked == self.outbox.scrub_passed else asked
 
     @property

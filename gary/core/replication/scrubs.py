@@ -51,7 +51,7 @@ class Scrubs:
         group, report = self._group, self._group.report_of(self._group.record.home)
         if group.voter.is_home:
             return set() if group.unverified_start is None else {group.unverified_start}
-        if report is not None and not (report.scrub and report.scrub.is_damaged):
+        if report is not None and not report.scrub.is_damaged:
             return set()
         return set([s.position for s in group.store.snapshots if s.position.term < group.record.term][-1:])
 

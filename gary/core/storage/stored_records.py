@@ -35,8 +35,8 @@ The records, by table and name:
                  group/<deployment>/<group>
                                     this node's state in a replicated group (``failover.records.SavedGroup``)
                  failure/<deployment>/<slot>
-                                    [run, generation, fingerprint, at_s, reason, check_output, [[stream, line], ...]]:
-                                    the slot's last failure on this host (``failure_logs``)
+                                    [run, generation, fingerprint, at_s, reason, check_output, [[stream, line], ...],
+                                    [time_ns, ...]]: the slot's last failure on this host (``failure_logs``)
 
 The epoch, the format and the values in brackets are msgpack.
 
@@ -357,15 +357,16 @@ def read_failures(records: Records) -> dict[tuple[DeploymentId, Slot], FailureFi
                 str(reason),
                 str(check),
                 list(lines),
-                *more,
+                list(times),
+                *_,
             ]:
                 deployment, _, slot = name.partition("/")
                 pairs = tuple(
                     (str(line[0]), str(line[1])) for line in lines if isinstance(line, list) and len(line) > 1
                 )
-                listed = more[0] if more and isinstance(more[0], list) else []  # Formats 3 to 5 have no times.
-                times = tuple(at_ns for at_ns in listed if isinstance(at_ns, int))
-                found[deployment, slot] = run, generation, fingerprint, at_s, reason, check, pairs, times
+                times_ns = tuple(at_ns for at_ns in times if isinstance(at_ns, int))
+                if len(times_ns) == len(pairs):
+                    found[deployment, slot] = run, generation, fingerprint, at_s, reason, check, pairs, times_ns
     return found
 
 

@@ -77,5 +77,5 @@ def test_a_failed_run_keeps_its_exit_code():
 
 
 def test_a_quoted_reason_gets_the_words_that_users_read():
-    old = [str(G1), "hash", EXITED, 10, True, False]
+    old = [str(G1), "hash", EXITED, 10, True, False, 0]
     assert decode_crash_loop(KEY, unpack(migrated("crashes", old))).reason == reasons.exited(3).text

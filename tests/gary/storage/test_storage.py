@@ -105,13 +105,10 @@ def test_a_snapshot_replaces_the_changes_before_it_and_a_dropped_document_is_gon
     assert storage.load().documents == {}
 
 
-def test_the_required_format_is_stored_and_can_be_lowered(storage: Storage, tmp_path: Path) -> None:
+def test_the_required_format_is_stored(storage: Storage, tmp_path: Path) -> None:
     storage.write([PutRecord(Table.NODE, "k", b"1"), Need(READS)])
     storage = _reopen(storage, tmp_path / "state")
     assert storage.load().needed == READS
-    storage.write([Need(FIRST), PutRecord(Table.NODE, "k", b"2")])
-    storage = _reopen(storage, tmp_path / "state")
-    assert storage.load() == Stored({**Stored().records, Table.NODE: {"k": b"2"}})
     storage.close()
 
 

@@ -128,7 +128,8 @@ def _selected(
 
     The output of a health check counts as written at the time of the failure.
     """
-    window, timed, failed_ns = selection.window, failure.timed_lines(), int(failure.at_s * 10**9)
+    window, failed_ns = selection.window, int(failure.at_s * 10**9)
+    timed = list(zip(failure.lines, failure.times_ns, strict=True))
     if window.is_limited and not all(at_ns for _, at_ns in timed):
         reason = f"the lines of {slot} were saved without their times"
         return {"slot": slot, "unavailable": reason, "node_name": node_name} if window.since_s <= failure.at_s else None

@@ -41,9 +41,8 @@ def decode_crash_loop(key: str, fields: object) -> CrashLoop:
     """Decode the result of ``encode_crash_loop`` under the key ``NODE/SLOT``. Raises ``ValueError``."""
     node, _, slot = key.partition("/")
     match fields:
-        case [str(generation), str(fingerprint), str(reason), int(proof_s), bool(is_early), bool(is_over), *later]:
+        case [str(text), str(fingerprint), str(reason), int(proof_s), bool(is_early), bool(is_over), int(at_s), *_]:
             if is_node_id(node) and 0 <= proof_s <= MEMORY_S:
-                began = Generation.parse(generation)
-                at_s = later[0] if later and isinstance(later[0], int) else 0
+                began = Generation.parse(text)
                 return CrashLoop(node, slot, began, fingerprint, reason, proof_s, is_early, is_over, at_s)
     raise ValueError("invalid record of a crash loop")

@@ -276,8 +276,7 @@ def read_terminal_status(key: str, raw: bytes) -> TerminalStatus:
 
 def read_update_status(key: str, raw: bytes) -> UpdateStatus:
     node, _, slot = key.partition("/")
-    generation, replaces, before, stage, reason, *more = unpack(raw)
-    has_crashed, is_server, refusal = (*more, None, None, None)[:3]
+    generation, replaces, before, stage, reason, has_crashed, is_server, refusal, *_ = unpack(raw)
     generation, replaces, before = (Generation.parse(str(text)) for text in (generation, replaces, before))
     return UpdateStatus(
         _node(node),
@@ -289,7 +288,7 @@ def read_update_status(key: str, raw: bytes) -> UpdateStatus:
         str(reason)[:REASON_LENGTH_MAX],
         has_crashed is True,
         is_server is True,
-        refusal[:REASON_LENGTH_MAX] if isinstance(refusal, str) else "",
+        str(refusal)[:REASON_LENGTH_MAX],
     )
 
 

@@ -58,9 +58,7 @@ class HistoryRecord:
 def encode_history(record: HistoryRecord) -> list[object]:
     cause, replaces = record.cause, "" if record.replaces is None else str(record.replaces)
     fields = [cause.action, cause.host, cause.at_s, cause.operator, record.changes, replaces, record.replaced_outcome]
-    if record.replaces_unsteady:
-        return [*fields, record.done_jobs, True]
-    return [*fields, record.done_jobs] if record.done_jobs else fields
+    return [*fields, record.done_jobs, record.replaces_unsteady]
 
 
 def decode_history(key: str, fields: object) -> HistoryRecord:
@@ -68,17 +66,17 @@ def decode_history(key: str, fields: object) -> HistoryRecord:
     node, _, text = key.partition("/")
     generation = Generation.parse(text)
     match fields:
-        case [str(action), str(host), int(at_s), str(operator), [*changes], str(replaces), str(outcome), *later] if (
+        case [str(action), str(host), int(at_s), str(by), [*changes], str(old), str(outcome), [*jobs], flag, *_] if (
             generation.author == node and 0 <= at_s < 2**37
         ):
             return HistoryRecord(
                 generation,
-                Cause(action, host, at_s, operator),
+                Cause(action, host, at_s, by),
                 tuple(map(_change, changes)),
-                Generation.parse(replaces) if replaces else None,
+                Generation.parse(old) if old else None,
                 Outcome(outcome) if outcome in set(Outcome) else Outcome.UNKNOWN,
-                tuple(map(str, later[0])) if later and isinstance(later[0], list) else (),
-                later[1:2] == [True],
+                tuple(map(str, jobs)),
+                flag is True,
             )
     raise ValueError("invalid history record")
 

@@ -95,13 +95,11 @@ def decode_runs(key: str, fields: Any) -> RunRecord:
     """Decode the result of ``encode_runs``. Raises ``ValueError`` if it is malformed."""
     node, _, slot = key.partition("/")
     match fields:
-        case [str(generation), float(since_s), int(number), [*runs], *later] if is_node_id(node) and _fit(
-            since_s, number
-        ):
+        case [str(text), float(since_s), int(number), [*runs], [*spans], tenure, *_] if _fit(since_s, number):
             last = tuple(_decode_run(node, run) for run in runs[-RUNS_KEPT:])
-            return RunRecord(
-                node, slot, Generation.parse(generation), since_s, number, last, _spans(later), _tenure(later)
-            )
+            past = tuple(map(_span, spans[-SPANS_KEPT:]))
+            if is_node_id(node):
+                return RunRecord(node, slot, Generation.parse(text), since_s, number, last, past, _tenure(tenure))
     raise ValueError("invalid record of scheduled runs")
 
 
@@ -120,13 +118,6 @@ def _decode_run(node: NodeId, fields: object) -> Run:
     raise ValueError("invalid record of a scheduled run")
 
 
-def _spans(later: list[object]) -> tuple[Span, ...]:
-    match later:
-        case [[*spans], *_]:
-            return tuple(map(_span, spans[-SPANS_KEPT:]))
-    return ()
-
-
 def _span(fields: object) -> Span:
     match fields:
         case [int(first_s), int(last_s), *_] if _fit(first_s, last_s):
@@ -134,9 +125,9 @@ def _span(fields: object) -> Span:
     raise ValueError("invalid span of scheduled runs")
 
 
-def _tenure(later: list[object]) -> Tenure | None:
-    match later:
-        case [_, [int(number), int(turn), [*members], *_], *_] if _fit(number, turn):
+def _tenure(fields: object) -> Tenure | None:
+    match fields:
+        case [int(number), int(turn), [*members], *_] if _fit(number, turn):
             return Tenure(number, turn, tuple(member for member in members if isinstance(member, str)))
     return None
 

@@ -53,7 +53,7 @@ def encode_findings(findings: Iterable[DataFinding]) -> list[list[str]]:
 
 def decode_findings(node: NodeId, entries: Any) -> tuple[DataFinding, ...]:
     """Raises ``ValueError`` or ``TypeError``."""
-    fields = [(slot, code, name, cause, *more[:1]) for slot, code, name, cause, *more in entries]
+    fields = [(slot, code, name, cause, fix) for slot, code, name, cause, fix, *_ in entries]
     if not all(isinstance(text, str) for each in fields for text in each):
         raise TypeError("invalid data finding: expected strings")
     return tuple(DataFinding(node, *each) for each in fields)

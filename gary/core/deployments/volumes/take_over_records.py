@@ -45,11 +45,10 @@ def encode_take_over(record: TakeOver) -> list[Any]:
 
 def decode_take_over(fields: Any) -> TakeOver:
     """Raises ``ValueError`` or ``TypeError``."""
-    instance, node, containers, is_done, *later = fields
+    instance, node, containers, is_done, finished, *_ = fields
     pairs = tuple((slot, name) for slot, name, *_ in containers)
     if not all(isinstance(each, str) for each in (instance, node, *(part for pair in pairs for part in pair))):
         raise TypeError("invalid take-over: expected strings")
     if not is_instance(instance) or not is_node_id(node):
         raise ValueError("invalid take-over: malformed ID")
-    finished = later[0] if later and isinstance(later[0], list) else []
     return TakeOver(instance, node, pairs, is_done is True, tuple(slot for slot, _ in pairs if slot in finished))

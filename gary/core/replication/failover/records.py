@@ -164,6 +164,9 @@ class ScrubReport(NamedTuple):
     is_damaged: bool = False
 
 
+NO_SCRUB = ScrubReport()
+
+
 @dataclass(frozen=True, slots=True)
 class Report:
     """The only message of the protocol: the sender's state.
@@ -185,7 +188,7 @@ class Report:
     obstacle: str = ""
     election: Election | None = None
     since: Term = NO_TERM
-    scrub: ScrubReport | None = None
+    scrub: ScrubReport = NO_SCRUB
     is_leaving: bool = False
     intent: Intent = Intent.STAYS
     has_failed_to_start: bool = False
@@ -219,8 +222,9 @@ def read_snapshot(stored: StoredSnapshot) -> Snapshot:
         raise ValueError("invalid note in a snapshot: it is nested too deeply") from error
     match fields:
         case [position, ancestors, float(taken_s), str(kept_on), str(reason), *more] if math.isfinite(taken_s):
-            sources = _sources(more)
-            contents = stored.size_bytes, stored.written_bytes, sources, _time(more[1:]), _versions(more[2:])
+            sources, monotonic_s, versions, *_ = *more, None, None, None  # A note is read-only, and may lack them.
+            known = _sources(sources), _time(monotonic_s), None if versions is None else _versions(versions)
+            contents = stored.size_bytes, stored.written_bytes, *known
             snapshot = Snapshot(decode_position(position), _positions(ancestors), taken_s, kept_on, reason, *contents)
             if snapshot.name == stored.name:
                 return snapshot
@@ -258,8 +262,8 @@ def encode_entry(entry: GroupEntry) -> list[object]:
 
 def decode_entry(author: str, fields: object) -> GroupEntry:
     match fields:
-        case [str(group), slots, turn, record, witness, *later]:
-            rest = _sources(later), later[1:2] == [True], _takeover(later[2:])
+        case [str(group), slots, turn, record, witness, sources, bool(has_no_others), takeover, *_]:
+            rest = _sources(sources), has_no_others, _takeover(takeover)
             entry = GroupEntry(
                 group, _slots(slots), _number(turn), decode_record(record), _optional_node(witness), *rest
             )
@@ -282,18 +286,16 @@ def decode_saved(deployment: DeploymentId, group: str, fields: object) -> SavedG
     match fields:
         case [
             [str(application), str(name), slots, *_],
-            [str(node), term, attempt, grantee, record, live, *flags],
-            [str(stage), start_from, bool(is_fenced), bool(has_store), *later],
+            [str(node), term, attempt, grantee, record, live, bool(was_down), *_],
+            [str(stage), start, bool(is_fenced), bool(has_store), terms, sources, at_s, owned, versions, starts, *_],
             *_,
         ]:
-            live_term = None if live is None else _term(live)
             promised = _term(term), _term(attempt), _optional_node(grantee)
-            voter = Voter(node, *promised, decode_record(record), live_term, flags[:1] == [True])
-            job_terms = tuple(map(_job_term, _list(later[0]))) if later else ()
-            store, start = Store(deployment, application, group, name), _optional_position(start_from)
-            rest = is_fenced, has_store, job_terms, _sources(later[1:]), _time(later[2:]), _sources(later[3:])
-            last = _versions(later[4:]) or (), tuple(map(_job_start, _list(later[5]))) if later[5:] else ()
-            return SavedGroup(store, voter, _slots(slots), LiveStage(stage), start, *rest, *last)
+            voter = Voter(node, *promised, decode_record(record), None if live is None else _term(live), was_down)
+            store, job_terms = Store(deployment, application, group, name), tuple(map(_job_term, _list(terms)))
+            rest = _optional_position(start), is_fenced, has_store, job_terms, _sources(sources), _time(at_s)
+            last = _sources(owned), _versions(versions), tuple(map(_job_start, _list(starts)))
+            return SavedGroup(store, voter, _slots(slots), LiveStage(stage), *rest, *last)
     raise ValueError("invalid state of a replicated group")
 
 
@@ -322,15 +324,14 @@ def encode_report(report: Report) -> list[object]:
 
 def decode_report(fields: object) -> Report:
     match fields:
-        case [str(kind), number, term, record, newest, str(problem), str(obstacle), election, *later]:
+        case [str(kind), number, term, record, newest, str(problem), str(obstacle), election, since, scrub, *flags]:
+            is_leaving, intent, has_failed_to_start, current_s, is_going_down, is_restarting, *_ = flags
             known = decode_record(record)
             texts = problem[:PROBLEM_LENGTH_MAX], obstacle[:PROBLEM_LENGTH_MAX]
             copy, candidacy = _optional_position(newest), _election(election, known)
-            since = _term(later[0]) if later else NO_TERM
-            scrub = _scrub(later[1]) if len(later) > 1 else None
-            intent = next((each for each in Intent if later[3:4] == [each]), Intent.STAYS)
-            rest = *texts, candidacy, since, scrub, later[2:3] == [True], intent, later[4:5] == [True]
-            last = _time(later[5:]) or 0.0, later[6:7] == [True], later[7:8] == [True]
+            intent = next((each for each in Intent if each == intent), Intent.STAYS)
+            rest = *texts, candidacy, _term(since), _scrub(scrub), is_leaving is True, intent
+            last = has_failed_to_start is True, _time(current_s) or 0.0, is_going_down is True, is_restarting is True
             return Report(Kind(kind), _number(number), _term(term), known, copy, *rest, *last)
     raise ValueError("invalid report about a replicated group")
 
@@ -339,7 +340,7 @@ def repeat_report(report: Report, encoded: Sequence[object], fields: Sequence[ob
     """Decode ``fields`` quickly if they differ from the ``encoded`` ``report`` only in its number and ``current_s``."""
     if fields[:1] != encoded[:1] or fields[2:13] != encoded[2:13] or fields[14:] != encoded[14:]:
         return None
-    return replace(report, number=_number(fields[1]), current_s=_time(fields[13:]) or 0.0)
+    return replace(report, number=_number(fields[1]), current_s=_time(fields[13]) or 0.0)
 
 
 def decode_position(fields: object) -> Position:
@@ -353,14 +354,13 @@ def _election(fields: object, record: Record) -> Election | None:
     match fields:
         case None:
             return None
-        case [term, copy, votes, *flags]:
-            awaits_home, accepts_loss = flags[:1] == [True], flags[1:2] == [True]
+        case [term, copy, votes, bool(awaits_home), bool(accepts_loss), *_]:
             return Election(_term(term), record, decode_position(copy), _nodes(votes), awaits_home, accepts_loss)
     raise ValueError("invalid election")
 
 
-def _versions(later: Sequence[object]) -> SlotVersions | None:
-    return None if not later or later[0] is None else tuple(map(_version, _list(later[0])))
+def _versions(fields: object) -> SlotVersions:
+    return tuple(map(_version, _list(fields)))
 
 
 def _version(fields: object) -> tuple[Slot, str]:
@@ -370,18 +370,18 @@ def _version(fields: object) -> tuple[Slot, str]:
     raise ValueError("invalid version of a slot")
 
 
-def _sources(trailing: Sequence[object]) -> tuple[str, ...] | None:
-    return tuple(map(str, trailing[0])) if trailing and isinstance(trailing[0], list | tuple) else None
+def _sources(fields: object) -> tuple[str, ...] | None:
+    return tuple(map(str, fields)) if isinstance(fields, list | tuple) else None
 
 
-def _time(trailing: Sequence[object]) -> float | None:
-    return trailing[0] if trailing and isinstance(trailing[0], float) and math.isfinite(trailing[0]) else None
+def _time(value: object) -> float | None:
+    return value if isinstance(value, float) and math.isfinite(value) else None
 
 
-def _takeover(trailing: Sequence[object]) -> Takeover | None:
-    match trailing:
-        case [[former_home, at_s, lost_s, *later], *_]:
-            if_down_s = _number(later[0]) if later and later[0] is not None else None
+def _takeover(fields: object) -> Takeover | None:
+    match fields:
+        case [former_home, at_s, lost_s, lost_if_down_s, *_]:
+            if_down_s = None if lost_if_down_s is None else _number(lost_if_down_s)
             return Takeover(_optional_node(former_home), _number(at_s), _number(lost_s), if_down_s)
     return None
 
@@ -400,10 +400,8 @@ def _job_start(fields: object) -> tuple[str, float]:
     raise ValueError("invalid start of a job")
 
 
-def _scrub(fields: object) -> ScrubReport | None:
+def _scrub(fields: object) -> ScrubReport:
     match fields:
-        case None:
-            return None
         case [asked, passed, bool(is_damaged), *_]:
             return ScrubReport(_number(asked), _number(passed), is_damaged)
     raise ValueError("invalid report about a scrub")

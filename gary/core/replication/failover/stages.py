@@ -50,11 +50,8 @@ TRANSITIONS: Final[Mapping[Event, Mapping[LiveStage, LiveStage]]] = {
 
 
 def _after(event: Event, saved: SavedGroup) -> SavedGroup:
-    stage, has_live_term = saved.stage, saved.voter.live is not None
-    if has_live_term != (stage in _IN_USE):  # A migrated record may have a stage that contradicts its term.
-        stage = LiveStage.READY if has_live_term else LiveStage.NONE
-    assert stage in TRANSITIONS[event], f"{event.name} cannot happen in the stage {stage}"
-    return replace(saved, stage=TRANSITIONS[event][stage])
+    assert saved.stage in TRANSITIONS[event], f"{event.name} cannot happen in the stage {saved.stage}"
+    return replace(saved, stage=TRANSITIONS[event][saved.stage])
 
 
 # Getting live data. ``become_home`` completes each of the first three.

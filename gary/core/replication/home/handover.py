@@ -248,7 +248,7 @@ class RequestedHandover(Handover):
             self._ask_for_snapshot()
         elif hold.position is None or report is None or report.newest is None or report.newest < hold.position:
             return False
-        elif report.scrub is not None and report.scrub.passed != self.scrub_number:
+        elif report.scrub.passed != self.scrub_number:
             self.step = f"verifying the copy on {name}"
         elif (fitness := group.fitness(self.target)).grade is Grade.UNABLE:
             self.step = f"waiting for {name}: {fitness.reason}"

@@ -139,7 +139,7 @@ class Recruiting:
         reports = {node: report for node in sorted(record.holders) if (report := group.report_of(node)) is not None}
         empty = {node for node, report in reports.items() if report.problem and report.newest is None}
         if not any(report.newest for report in reports.values()):  # A damaged copy may have what the home cannot read.
-            empty -= {node for node, report in reports.items() if report.scrub and report.scrub.is_damaged}
+            empty -= {node for node, report in reports.items() if report.scrub.is_damaged}
         since = self._failing_since
         unable = {node for node in empty if node in since and group.is_due(since[node] + UNABLE_S)}
         for node in sorted(lost & reports.keys() | unable):

@@ -104,9 +104,9 @@ def test_a_record_survives_its_encoding() -> None:
 
 @given(st.integers(0, 5), st.none() | st.floats() | st.integers() | st.text() | st.lists(st.integers()))
 def test_a_damaged_run_is_rejected_or_still_gives_a_time(index: int, value: object) -> None:
-    run: list[object] = [3, 60, 60.5, 70.0, "interrupted", ""]
+    run: list[object] = [3, 60, 60.5, 70.0, "interrupted", "", None]
     run[index] = value
     state = after((A, NOW_S))
     with suppress(ValueError):
-        state = replace(state, runs=(decode_runs(f"{A}/{SLOT}", [str(GENERATION), 5.0, 2, [run]]),))
+        state = replace(state, runs=(decode_runs(f"{A}/{SLOT}", [str(GENERATION), 5.0, 2, [run], [], None]),))
     assert next_due_s(state, NOW_S) <= NOW_S + CATCH_UP_S + 60

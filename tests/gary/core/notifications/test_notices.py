@@ -133,10 +133,10 @@ def test_a_notice_with_any_field_decodes_to_a_comparable_value_or_an_error(index
 
 
 @pytest.mark.parametrize("takeover", [None, Takeover("b" * 32, 1_700_000_000, 18), Takeover("b" * 32, 1, 18, 6)])
-def test_a_group_entry_keeps_its_takeover_and_may_lack_it(takeover: Takeover | None) -> None:
+def test_a_group_entry_keeps_its_takeover(takeover: Takeover | None) -> None:
     entry = GroupEntry("group", ("db/1",), 1, Record(Term(1, NODE, 1, NODE)), takeover=takeover)
     fields = msgpack.unpackb(msgpack.packb(encode_entry(entry)))
-    assert (decode_entry(NODE, fields), decode_entry(NODE, fields[:5]).takeover) == (entry, None)
+    assert decode_entry(NODE, fields) == entry
 
 
 @given(st.permutations(range(3)))

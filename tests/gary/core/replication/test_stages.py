@@ -1,13 +1,11 @@
 """The stage of a node's live data agrees with its term after each change."""
 
-from dataclasses import replace
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.core.replication.failover import stages
-from gary.core.replication.failover.protocol import Position, Voter, force, step_down
+from gary.core.replication.failover.protocol import Position, Voter, force
 from gary.core.replication.failover.records import LiveStage, SavedGroup
 from gary.volumes.replication.snapshots import Store
 
@@ -46,11 +44,6 @@ def test_only_data_without_a_term_may_be_deleted_and_only_a_start_names_a_snapsh
 @pytest.mark.parametrize("late_result", [stages.note_unknown_data_kept, stages.note_discarded])
 def test_a_late_result_of_cleaning_up_leaves_a_home_ready(late_result):
     assert late_result(HOME) == HOME
-
-
-@pytest.mark.parametrize("stage", LiveStage)
-def test_a_home_can_step_down_whichever_stage_a_release_has_stored(stage):
-    assert stages.release(replace(HOME, stage=stage), step_down(HOME.voter)).stage is LiveStage.RELEASED
 
 
 def test_an_import_over_live_data_is_impossible():
