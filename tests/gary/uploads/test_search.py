@@ -10,7 +10,7 @@ from gary.core.host.host_policy import Policy
 from gary.core.volumes.path_search import HIDDEN, HashedPath, Search, trail
 from gary.spec.host_data import EMPTY, FILE, TREE, UNKNOWN
 from gary.uploads.content_hashes import content_hash_of
-from gary.uploads.search import search
+from gary.uploads.search import has_files, search
 
 
 def found(path: Path, policy: Policy | None = None, size_bytes_max: int = 100) -> str:
@@ -51,3 +51,13 @@ def test_the_search_reveals_nothing_about_paths_that_the_policy_forbids(tmp_path
     (allowed / "link").symlink_to(other)
     policy = Policy(("bind-mounts",), (str(allowed),))
     assert [found(path, policy) for path in (allowed / "data", other, allowed / "link")] == [EMPTY, "", ""]
+
+
+def test_empty_directories_and_placeholders_are_no_files(tmp_path: Path) -> None:
+    for name in ("films/new", "lost+found/1"):
+        (tmp_path / name).mkdir(parents=True)
+    for name in (".gitkeep", "lost+found/1/file"):
+        (tmp_path / name).touch()
+    assert not has_files(str(tmp_path))
+    (file := tmp_path / "films/new/one").touch()
+    assert (has_files(str(tmp_path)), has_files(str(file))) == (True, True)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 
-from gary.runtime.linux.writable_layer import changed_directories, upper_directory
+from gary.runtime.linux.writable_layer import changed_directories, upper_directory, written_files
 
 DATA = "data/dump.rdb", "srv/blog/catalog"
 OTHERS = "tmp/a", "var/log/a", "root/.cache/a", "app/a.log.1", "app/a.pid", "nginx/proxy_temp/1", "ignored/below/a"
@@ -21,6 +21,7 @@ def test_only_recent_changes_of_possible_data_count(tmp_path):
     (tmp_path / "mountinfo").write_text(row)
     assert changed_directories(tmp_path, time.time() - 600, ["/ignored"]) == ["/data", "/srv/blog"]
     assert changed_directories(tmp_path, time.time() + 1, []) == []
+    assert set(written_files(tmp_path)) == {f"/{name}" for name in (*DATA, *OTHERS, "app/alive")}
 
 
 def test_a_root_that_is_no_overlay_has_no_layer():
