@@ -107,6 +107,7 @@ def _describe(state: State) -> dict[str, Any]:
             f"{generation}/{name}": value for (generation, name), value in state.versions.fingerprints.items()
         },
         **{kind: json.loads(json.dumps([*map(asdict, getattr(state, kind))], default=str)) for kind in kinds},
+        "endings": [{**asdict(each), "reason": str(each.reason)} for each in state.endings],
     }
 
 

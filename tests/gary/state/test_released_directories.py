@@ -17,7 +17,10 @@ from tests.gary.state.asking import answers
 from tests.gary.state.recorded import FOLDERS, HERE, UNRELEASED, recorded_answers
 
 PACKED = sorted(path.with_suffix(".tar.xz") for path in HERE.glob("*/*.json"))
-RESTATED = ("/monitor_s was 0.001 and is 0.0",)
+RESTATED = (
+    "/monitor_s was 0.001 and is 0.0",
+    " was 'the container ended with code 3' and is 'the container exited with code 3'",
+)
 """The same meaning in format 9."""
 CORRECTED = {
     # No engine answers the agent, so its replicated data is not served.
