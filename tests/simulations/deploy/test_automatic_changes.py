@@ -188,6 +188,16 @@ def test_a_value_that_cannot_open_the_backups_is_not_applied_and_holds_back_no_o
 
 
 @pytest.mark.soak
+def test_a_new_value_does_not_replace_a_container_that_has_a_database_inside():
+    cluster = running(shop(Service("db", "redis", files=(TOKEN,))))
+    before = cluster.started()
+    cluster.answer(cluster.hosts[0], "deploy", {"spec": to_json(secret("token", b"second"))})
+    cluster.run(20.0)
+    assert cluster.started() == before
+    assert any("would be deleted with its container" in message for message in events(cluster))
+
+
+@pytest.mark.soak
 def test_a_container_of_an_earlier_generation_keeps_its_internal_network():
     back = Network("back", internal=True)
     cluster = running(shop(replace(WEB, replicas=2, networks=("back",)), networks=(back,)))
