@@ -17,11 +17,6 @@ def version_numbers(version: str) -> tuple[int, ...]:
     return tuple(map(int, re.findall(r"[0-9]{1,9}", version)))
 
 
-def release_of(version: str) -> tuple[int, ...]:
-    """Return the first two numbers, which decide what a version can do."""
-    return version_numbers(version)[:2]
-
-
 def is_too_old(version: str) -> bool:
     """Whether ``version`` is older than ``OLDEST_PEER``. One without numbers is not."""
     return () < version_numbers(version) < version_numbers(OLDEST_PEER)

@@ -202,7 +202,7 @@ def restore(
         (found, notes), name = as_duplicate(agent, found, new_name), new_name
         notes += restored_secrets.duplicate_notes(agent, spec, new_name)
         found["left_out"] += notes
-    shown = {key: value for key, value in found.items() if key not in ("spec", "content", "can_duplicate")}
+    shown = {key: value for key, value in found.items() if key not in ("spec", "content")}
     shown["changed_secrets"] = changed
     if not dry_run:
         restored_secrets.check_chosen(name, changed)

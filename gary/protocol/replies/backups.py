@@ -1,6 +1,6 @@
 """Replies about backups and restores, and their part of a status."""
 
-from typing import NotRequired, TypedDict, final
+from typing import TypedDict, final
 
 from gary.protocol.replies.common import Fields
 
@@ -74,12 +74,8 @@ class RestorePlan(BackupRow, BackupContents):
 
 @final
 class ReadBackupReply(RestorePlan):
-    """``content``: the snapshot with the images and files. ``spec`` has the application's secrets.
+    """``content``: the snapshot with the images and files. ``spec`` has the application's secrets."""
 
-    ``can_duplicate``: every node can restore a backup under another name.
-    """
-
-    can_duplicate: NotRequired[bool]
     content: str
     spec: Fields
 

@@ -46,7 +46,6 @@ from gary.core.deployments.jobs.restored_jobs import with_done_jobs
 from gary.core.io.backup_requests import Access, ListSnapshots, RestoreContent
 from gary.core.tasks import Cancelled, TaskFailed
 from gary.model.errors import CommandError, ErrorCode
-from gary.model.versions import release_of
 from gary.protocol import operations as ops
 from gary.runtime.base import volume_names
 from gary.spec import Backup, Restore, Spec
@@ -63,7 +62,6 @@ if TYPE_CHECKING:
 COMMANDS_MAX = 8
 """How many commands may read repositories through this node at once."""
 _GIVEN_SECRET = "backup"
-_DUPLICATES_SINCE = (0, 18)
 
 
 async def backup(here: CommandedNode, command: Command[JobStep], deployment: Deployment) -> BackupReply:
@@ -116,7 +114,6 @@ class Repositories:
         others = sorted({each.name.application for each in catalog.complete_backups(snapshots)} - {name})
         record = None if deployment is None else last_record(deployment.state, backup)
         spec = _restoring_spec(here, chosen, manifest, backup, deployment)
-        profiles = filter(None, map(here.cluster.profile, (*here.cluster.alive, *here.cluster.away())))
         return {
             **describe_backup(here, chosen),
             "name": name,
@@ -128,7 +125,6 @@ class Repositories:
             "released": [] if deployment is None else lost_slots(deployment.state, deployment.view(), spec),
             "missing_applications": [each for each in others if not command.is_confined and _is_missing(here, each)],
             "damage": "" if record is None else record.check.damage,
-            "can_duplicate": not any(() < release_of(each.version) < _DUPLICATES_SINCE for each in profiles),
             "content": manifest.content,
             "spec": specs.to_json(spec),
         }
