@@ -11,6 +11,7 @@ export GARY_SOCKET=/run/gary/agent.sock
 [ -S $GARY_SOCKET ] || [ ! -S /var/lib/gary/agent.sock ] || GARY_SOCKET=/var/lib/gary/agent.sock
 log=/var/log/gary-setup.log
 work=/var/cache/gary-setup
+old_files=/usr/lib/gary.before-upgrade
 
 login() {
     id -u
@@ -127,6 +128,11 @@ migrate_a_copy_of_the_state() {
     $root/usr/lib/gary/bin/python -P -m gary upgrade --try /var/lib/gary
 }
 
+# An agent holds its files open. Without these links, its exit would free them, which takes seconds on some disks.
+keep_the_old_files() {
+    [ -e $old_files ] || cp --archive --link /usr/lib/gary $old_files
+}
+
 install_the_package() {
     apt_get install --no-remove --no-install-recommends --reinstall $work/gary.deb
     rm -r $work
@@ -211,6 +217,7 @@ start_the_agent() {
         [ ! -S /var/lib/gary/agent.sock ] || [ -S $GARY_SOCKET ] || GARY_SOCKET=/var/lib/gary/agent.sock
         sleep 0.3
     done
+    rm -rf $old_files
 }
 
 add_the_user_to_the_group() {
@@ -275,5 +282,5 @@ unmount_the_data() {
 remove_the_package() {
     if dpkg-query --show gary >/dev/null 2>&1; then apt_get purge gary; fi
     rm -f /var/lib/gary/gary.sqlite.before-upgrade*
-    rm -rf $work
+    rm -rf $work $old_files
 }

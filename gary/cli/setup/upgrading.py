@@ -77,6 +77,7 @@ class Upgrade:
 
     def _install(self, host: Host) -> None:
         with self._steps.step(host.name, f"installing Gary {__version__}"):
+            host.shell.run("keep_the_old_files")
             host.shell.run("install_the_package")
 
     def _check_health(self, hosts: Sequence[Host]) -> Problems:

@@ -30,6 +30,8 @@ pytestmark = [pytest.mark.engine, pytest.mark.soak, pytest.mark.upgrade, pytest.
 FIRST = "0.1.0"
 SETTLED_WITHIN_S = 30.0
 REPLICATED_WITHIN_S = 60.0
+PAST_ALL_FAILOVERS_S = 45.0
+"""Longer than the wait for an agent, and than the end of a lease with an election."""
 PAST_FIRST_FAILOVER_S = 15.0
 """An agent that reaches none of its peers after its start would take their replicas after 8 s."""
 PEERS_STORED_S = 11.0
@@ -100,7 +102,7 @@ def servers(engines: Cluster) -> str:
     return SERVERS
 
 
-def test_the_agents_of_the_last_release_restart_together_and_no_request_fails(hosts: Cluster) -> None:
+def test_no_request_fails_in_an_upgrade_from_the_last_release_although_one_node_is_late(hosts: Cluster) -> None:
     everyone, shop = run_shop(hosts, released(PREVIOUS), is_replicated=True)
     hosts.deploy(everyone[0], PROXY)
     old = [helper_processes(host) for host in everyone]
@@ -110,7 +112,13 @@ def test_the_agents_of_the_last_release_restart_together_and_no_request_fails(ho
         return not any(each.keys() & helper_processes(host) for host, each in zip(everyone, old, strict=True))
 
     with undisturbed(hosts, everyone, shop):
-        restart_together(everyone)
+        (database,) = databases(everyone)
+        other, late = (host for host in everyone if host is not database.host)
+        restart_together(database.host, other)
+        time.sleep(PAST_ALL_FAILOVERS_S)
+        doctor = other.agent.run("doctor")
+        assert f"{late.name} runs Gary {PREVIOUS}" in " ".join(f"{doctor.output} {doctor.talk}".split())
+        restart_together(late)
         hosts.eventually(are_replaced, SETTLED_WITHIN_S, "the old helpers are gone")
         eventually_settled(hosts, everyone, shop)
         eventually_copied(hosts, everyone)
@@ -233,11 +241,10 @@ def run_shop(hosts: Cluster, release: Release, *, is_replicated: bool = False) -
     return everyone, hosts.placed()
 
 
-def restart_together(everyone: Sequence[Host]) -> None:
-    """Restart the agents as this version, in the order of ``gary setup``: the database's home exits first."""
-    (database,) = databases(everyone)
-    database.host.agent.stop()
-    in_parallel(lambda host: host.agent.stop(), [host for host in everyone if host is not database.host])
+def restart_together(*everyone: Host) -> None:
+    """Stop the agents in this order, and start them at once as this version."""
+    for host in everyone:
+        host.agent.stop()
     with high_priority():
         in_parallel(lambda host: host.agent.start(), everyone)
 
