@@ -9,6 +9,7 @@ import pytest
 
 from gary.spec import Mount, MountType, Partition, Payload, Service, Spec, to_json
 from gary.spec.caches import as_cache
+from tests.simulations.access.test_external_secrets import FILE, put
 from tests.simulations.replicated import VOLUME
 from tests.simulations.simulated_cli import run_gary
 from tests.simulations.support import cluster_of, growth, is_whole, settled
@@ -155,3 +156,18 @@ def test_a_removal_says_that_the_database_is_deleted():
         "data kept" in said.getvalue(),
         "deleted with its container: Redis in /data of db/1" in said.getvalue(),
     ) == (False, True)
+
+
+def test_a_new_value_of_a_secret_waits_until_the_database_is_a_cache():
+    it = Site()
+    put(it.cluster, b"first")
+    it.cluster.run(2.0)
+    assert it.deploy(with_secret := replace(REDIS, files=(FILE,)), new_data=True).error is None
+    it.cluster.run(20.0)
+    ((_, it.id),) = it.containers()
+    put(it.cluster, b"second")
+    it.cluster.run(60.0)
+    assert it.is_kept()
+    assert it.deploy(as_cache(with_secret)).error is None
+    it.cluster.run(60.0)
+    assert not it.is_kept()
