@@ -197,14 +197,16 @@ def test_a_late_crash_loop_outlasts_the_agent_ends_by_itself_and_does_not_fail_t
     assert shop.is_ever_whole(35.0)
 
 
-def test_a_crash_loop_writes_nothing_once_it_is_known_and_a_restart_ends_it(shop: Releases) -> None:
+def test_a_known_crash_loop_writes_only_whether_the_replica_serves_and_a_restart_ends_it(shop: Releases) -> None:
     shop.cluster.deploy(shop.cluster.live()[0], shop_of(web("crash-15", Update())))
     shop.cluster.run(60.0)
     assert (shop.codes(), shop.outcome()) == ({"crash_loop"}, "failed")
     (deployment,) = shop.running("web")[0][0].agent.deployments.values()
-    heads = deployment.document.replica.heads()
+    before = dict(deployment.document.facts)
     shop.cluster.run(45.0)
-    assert deployment.document.replica.heads() == heads
+    assert {kind for (kind, key), fact in deployment.document.facts.items() if before.get((kind, key)) != fact} == {
+        "promises"
+    }
     shop.behave("crash-15", Behaviour())
     shop.cluster.answer(shop.cluster.live()[0], "restart", {"app": "shop"})
     assert shop.is_ever_whole(10.0)

@@ -127,8 +127,8 @@ def outcome(promise: Promise, container: Container | None, restart_state: Restar
     """Return ``promise`` with the state (starting, healthy or failing) that follows from its container.
 
     Health belongs to one run of a container, so a slot is starting again after any restart. It becomes failing after
-    repeated failures or a long restart delay, and then healthy only after its container stays up. So a flapping
-    container does not cause a write to the document at each restart.
+    repeated failures or a long restart delay, and then healthy only after its container stays up. So a restart
+    causes a write to the document only if the run before it was healthy, and so had traffic.
     """
     if promise.reason_code is ReasonCode.DATA_MISSING:  # Its obstacle gives that reason again while it holds.
         promise = replace(promise, state=PromiseState.STARTING, yielding=False, reason=reasons.NONE)

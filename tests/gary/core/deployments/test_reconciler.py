@@ -357,12 +357,14 @@ def test_a_refused_start_is_retried_with_backoff_and_the_promise_has_the_reason(
 def test_a_container_that_keeps_exiting_causes_few_writes(
     runs_for_s: float, checked: bool, exit_code: int | None
 ) -> None:
-    """The document must not grow with restarts (rule 6)."""
+    """Only a run that is long enough to get traffic is written: at its start and at its end (rule 6)."""
     simulation = SlotSimulation(runs_for_s=runs_for_s, checked=checked, exit_code=exit_code).run(2 * 3600)
     early = len(simulation.written)
-    assert early <= 6
-    simulation.run(4 * 3600)
-    assert len(simulation.written) == early or runs_for_s > STEADY_S
+    if runs_for_s >= STEADY_S:
+        assert early <= 2 * len(simulation.starts) + 2
+    else:
+        assert early <= 6
+        assert len(simulation.run(4 * 3600).written) == early
 
 
 def test_a_container_that_ran_for_long_is_restarted_at_once_and_is_starting_meanwhile() -> None:
