@@ -330,3 +330,47 @@ def test_no_file_contains_a_path_from_a_developer_machine() -> None:
         if file.is_file() and file != Path(__file__):
             found = re.search(rb"/(?:work|root|home/[a-z]+)/[a-z]|/tmp/(?:venv|team)", file.read_bytes())
             assert not found, f"{path}: {found}"
+
+
+MAY_NAME_OLD_RELEASES = (
+    *("CHANGELOG.md", "docs/internals/formats.md", "docs/operating/upgrading.md", "gary/migration/"),
+    *("tests/gary/migration/", "tests/gary/state/", "tests/releases/", "tests/engines/releases.py"),
+    *("tests/engines/upgrades/", "tests/simulations/upgrades/", "tests/installing/", "tests/gary/cli/setup/"),
+    "tests/test_architecture.py",
+)
+OLD_RELEASE = re.compile(
+    r"""
+    Gary\ 0\.[12]\b | _0_(1[4-8]|[12])(?!\d)
+    | (?<![\w.]) 0\.1[4-8] (\.0\b | \ [a-z]{4}) | [A-Za-z]\ 0\.1[4-8]\b (?!\.\d | \ ?(%|m?s\b))
+    """,
+    re.VERBOSE,
+)
+
+
+def names_old_release(line: str) -> bool:
+    """restic has the same version numbers, and a test of an upgrade may install any release."""
+    return bool(OLD_RELEASE.search(line)) and "restic" not in line and 'released("' not in line
+
+
+@pytest.mark.parametrize(
+    ("line", "is_named"),
+    [
+        *((line, True) for line in ("Gary 0.1 did", "needs 0.18.", "0.17 ignores it", '"0.14.0"', "test_of_0_16_x")),
+        *((line, False) for line in ("Gary 0.19.0", "takes 0.15 s", "SHARE = 0.15", "10.0.0.18", "restic 0.14")),
+    ],
+)
+def test_the_name_of_an_old_release_is_told_from_other_numbers(line: str, is_named: bool) -> None:
+    assert names_old_release(line) is is_named
+
+
+def test_only_the_migration_and_the_pages_on_upgrades_name_a_release_of_an_earlier_format() -> None:
+    tracked = subprocess.check_output(["git", "ls-files", "*.py", "*.md", "*.sh", "*.toml"], cwd=REPOSITORY, text=True)
+    files = [name for name in tracked.splitlines() if not name.startswith(MAY_NAME_OLD_RELEASES)]
+    named = [
+        f"{name}: {line.strip()}"
+        for name in files
+        if (REPOSITORY / name).exists()
+        for line in (REPOSITORY / name).read_text(encoding="utf-8").splitlines()
+        if ("0.1" in line or "0.2" in line or "_0_" in line) and names_old_release(line)
+    ]
+    assert named == [], "say what the data lacks instead, or move the code to gary/migration/ (rule 12)"
