@@ -19,6 +19,7 @@ from gary.core.deployments.documents.document_write_rules import permit, permit_
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.promises import Promise
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.generations.proposals import CheckedSpec, Proposal
 from gary.core.deployments.networks.addresses import SPACE
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.host.conditions import Conditions
@@ -41,6 +42,7 @@ from gary.core.messaging.messages import (
 )
 from gary.core.nodes.advertising import Settings
 from gary.core.nodes.reservations import Reservations
+from gary.core.tasks import Future
 from gary.core.volumes.known_directories import KnownDirectories
 from gary.core.volumes.retained_data import RetainedData
 from gary.model import formats
@@ -137,6 +139,12 @@ class Member:
         self.key_access = SimpleNamespace(banned_in=lambda state: [], is_needed_by_drill=lambda state: False)
         self.enrolment = SimpleNamespace(former=self.former)
         self.deployment = Deployment(ID, self.blank_document(), self, self.now, is_restored=False)
+
+    def evaluate(self, deployment: DeploymentId) -> None:
+        self.deployment.evaluate(self.now)
+
+    def check_change(self, deployment: DeploymentId, proposal: Proposal) -> Future[CheckedSpec]:
+        raise AssertionError("only the simulations make generations without a command")
 
     # Methods for tests
 
@@ -336,7 +344,7 @@ class _Networks(_Collaborator):
     look_soon = staticmethod(lambda deployment: None)
     lacking = staticmethod(lambda nodes: ())
     announce = staticmethod(lambda state, until_s: ())
-    check = staticmethod(lambda deployment, attachments: True)
+    check = staticmethod(lambda deployment, attachments, is_isolated: True)
 
     @property
     def are_on(self) -> bool:

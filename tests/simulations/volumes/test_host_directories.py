@@ -5,7 +5,7 @@ import json
 import pytest
 
 from gary.compose import ComposeErrors, load
-from gary.migration.system_paths_and_ties import LABEL
+from gary.migration.specs import migrated_spec
 from gary.model.errors import CommandError
 from gary.spec import Partition, decode, encode, from_json, sources, to_json
 from gary.spec.changes import scaled
@@ -19,16 +19,6 @@ def shop(**services):
     written = {name: keys if isinstance(keys, dict) else {"volumes": keys} for name, keys in services.items()}
     file = {"name": "shop", "services": {name: {"image": name, **keys} for name, keys in written.items()}}
     return filled(load(None, {}, text=json.dumps({**file, "volumes": {"data": {}}})))
-
-
-def as_before(spec, *, heals):
-    """Return the JSON of ``spec`` as an older CLI sends it, for which the services ``heals`` had no data."""
-    plain = to_json(spec)
-    for name, service in plain["services"].items():
-        service.get("service_labels", {}).pop(LABEL[0], None)
-        if name in heals:
-            service.pop("partition", None)
-    return plain
 
 
 @pytest.mark.parametrize("path", [MYSQL, "/etc/pihole", "/usr/share/elasticsearch/data", "/lib/app", "/usr/lib/unifi"])
@@ -54,7 +44,9 @@ def test_a_directory_is_a_cache_only_if_the_file_says_so():
     cache = shop(db={"volumes": [f"{MYSQL}:/data"], "x-gary": {"partition": "heal"}})
     assert from_json(to_json(cache)).services[0].partition is Partition.HEAL
     spec = shop(db=[f"{MYSQL}:/data"])
-    assert from_json(as_before(spec, heals=["db"])) == spec
+    earlier = to_json(spec)
+    del earlier["services"]["db"]["partition"]
+    assert migrated_spec(earlier) == spec
 
 
 @pytest.mark.long

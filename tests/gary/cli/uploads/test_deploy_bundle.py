@@ -13,10 +13,9 @@ import pytest
 
 from gary.cli.uploads.payload_spool import INLINE_TOTAL_BYTES_MAX
 from gary.cli.uploads.tar_archives import CannotUpload, packed, survey
-from gary.model.formats import FIRST
 from gary.spec import Mount, Payload, Service, from_json
 from gary.spec.host_data import UNKNOWN
-from tests.gary.agent_double import FIRST_QUESTIONS, AgentDouble, PreparedCommands
+from tests.gary.agent_double import AgentDouble, PreparedCommands
 from tests.gary.cli.support import DEPLOYED, WHOLE, gary, some_content
 from tests.gary.compose.judge import write
 
@@ -188,15 +187,6 @@ def test_the_upload_limit_rejects_only_paths_that_must_be_uploaded(
     project.deploy("volumes: ['./data:/data:ro']", host_paths=["data"])
     project.deploy("volumes: ['./data:/data']")
     assert (project.web.mounts[0].payload, project.web.mounts[0].imprint) == (None, UNKNOWN)
-
-
-def test_nothing_is_sent_to_a_cluster_that_would_drop_the_uploads(project: Project) -> None:
-    project.agent.commands.answers["version"] = {**FIRST_QUESTIONS["version"], "settled": FIRST}
-    write(project.directory, {"compose.yaml": "services: {web: {image: nginx, volumes: ['./conf:/conf:ro']}}"})
-    result = gary(project.agent, "deploy", project.directory / "compose.yaml")
-    assert result.exit_code == 5
-    assert "gary upgrade --finish" in result.stderr
-    assert not any(op == "resolve" or op == "deploy" for op, _ in project.agent.commands.asked)
 
 
 def test_a_file_that_changes_or_cannot_be_read_is_named_in_the_error(tmp_path: Path) -> None:

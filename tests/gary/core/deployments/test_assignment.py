@@ -111,7 +111,7 @@ def test_a_slot_on_a_node_whose_agent_is_down_is_replaced_only_if_its_container_
 
 def test_a_slot_with_data_stays_with_a_node_that_fails_or_leaves_until_it_is_released() -> None:
     hold = {G1: spec(service(partition=Partition.HOLD, mounts=(DATA,)))}
-    failing = state(promise(A, state=FAILING, yielding=True), specs=hold)
+    failing = state(promise(A, state=FAILING, yielding=True, once_healthy=True), specs=hold)
     found = assignment_of(failing, view(), "web/1")
     assert (found.is_needed, found.places) == (False, frozenset({A}))
     released = assignment_of(replace(failing, releases=frozenset({(A, "web/1")})), view(), "web/1")

@@ -166,7 +166,7 @@ def test_a_guessed_home_counts_only_after_all_hosts_with_earlier_data_have_repor
 
 
 def test_a_host_with_unidentified_data_may_have_the_data_of_slots_without_a_home() -> None:
-    owner = {D: DocumentMember(MemberRole.INVITED, D)}
+    owner = {D: DocumentMember(MemberRole.INVITED, A, is_unheard=True)}
     known = replace(db_state(homes=(home(A),), replicas=2), members=owner)
     assert slots_with_leftover_data(known, D) == ("db/2",)
     assert slots_with_leftover_data(known, B) == ()

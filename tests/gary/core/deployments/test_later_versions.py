@@ -22,6 +22,7 @@ from gary.core.deployments.scheduling.assignment import assignments, reason_to_w
 from gary.core.messaging.messages import Acceptance, CallForVolunteers, Invitation
 from gary.model.identity import NodeId
 from gary.model.reasons import Reason
+from gary.model.roles import Role
 from gary.runtime.base import Container, ContainerState, Labels
 from tests.gary.facts import G1, G2, INSTANCE, A, B, C, Copy, promise, service, spec, view
 from tests.gary.members import ID, group, later, talk
@@ -47,8 +48,10 @@ def _promise(state: str, extra_fields: list[Any]) -> bytes:
 _later_facts = st.builds(
     lambda promised, member, granted, kinds: {
         ("promises", f"{A}/web/1"): _promise(*promised),
-        ("members", A): msgpack.packb([member[0], A, *member[1]]),
-        ("operators", f"{INSTANCE}/{KEY.hex()}"): msgpack.packb([True, A, VERIFICATION_SECRET, *granted]),
+        ("members", A): msgpack.packb([member[0], A, False, *member[1]]),
+        ("operators", f"{INSTANCE}/{KEY.hex()}"): msgpack.packb(
+            [True, A, VERIFICATION_SECRET, Role.ADMIN.value, 0, False, *granted]
+        ),
         **{(f"{kind}s", f"{A}/{about}"): msgpack.packb(value) for (kind, about), value in kinds.items()},
     },
     st.tuples(_states, _extra_fields),

@@ -16,7 +16,6 @@ from gary.core.deployments.scheduling.grades import Fitness, Grade
 from gary.core.deployments.scheduling.suitability import AssessingNode
 from gary.core.host.resources import AvailableResources
 from gary.core.replication.fitness import SelfReport, fitness_of, is_worth_moving
-from gary.model import formats
 from gary.model.host_faults import Condition, HostFault
 from gary.model.identity import Generation
 from gary.spec import Service, Spec
@@ -42,7 +41,7 @@ class Known:
             faults={NODE: self.faults, LIVE: tuple(HostFault)},
             unreachable={NODE: self.unreachable},
             room={NODE: self.room}.get,
-            reads=lambda node: formats.READS,
+            is_compatible=lambda node: True,
         )
         here = SimpleNamespace(cluster=cluster, networks=SimpleNamespace(lacking=lambda nodes: []))
         state = State(specs={Generation(NODE, 1, LIVE): Spec("shop", (service,))})
