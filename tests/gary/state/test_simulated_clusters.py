@@ -25,7 +25,8 @@ from tests.simulations.support import first_of, is_whole, soak
 pytestmark = pytest.mark.long
 
 WITH_EVERY_FORMAT = [name for name in RECORDINGS if name.endswith("/applications")]
-ALL = [name if name in WITH_EVERY_FORMAT else soak(name) for name in RECORDINGS]
+ALL = [name if name in WITH_EVERY_FORMAT else soak(name) for name in RECORDINGS if not name.startswith("0.18.0/")]
+"""The clusters of 0.18 were saved in the middle of their work, and are checked by ``test_recorded_features``."""
 
 
 def requests(cluster: Cluster) -> Iterator[tuple[Host, StartRequest]]:
