@@ -657,8 +657,7 @@ class Node:
 
         Also return the keys, in hex, that have created them. An instance that is no preview has an empty one.
         """
-        digests, later, noted = self.tombstones.uses(deployment)
-        instances, creators = {*digests, *map(digest, later)}, {*noted, *[""] * bool(later)}
+        instances, creators = map(set, self.tombstones.uses(deployment))
         if deployment in self.deployments:
             state = self.deployments[deployment].state.before_removal
             creators = {state.creator.hex(), *(creators if instances else ())}

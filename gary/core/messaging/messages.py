@@ -268,13 +268,12 @@ class LedgerStatements:
 class Entrust:
     """Message that asks the receiver to store a copy of a new CA key before the sender publishes the CA rotation.
 
-    ``rotation`` is the statement that will announce the new CA. ``secret`` is always empty. Each of ``copies`` is
-    the key, encrypted for an earlier CA and then for the receiver, after the public key of that CA.
+    ``rotation`` is the statement that will announce the new CA. Each of ``copies`` is the key, encrypted for an
+    earlier CA and then for the receiver, after the public key of that CA.
     """
 
     rotation: bytes
-    secret: bytes
-    copies: tuple[bytes, ...] = ()
+    copies: tuple[bytes, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -553,7 +552,7 @@ _KINDS: dict[int, tuple[type[Message], tuple[_Reader, ...]]] = {
     19: (Acquaintance, (_id, _all_bytes, _is_true)),
     20: (Dismissed, (_id, _number, _number, _all_bytes, _number)),
     21: (Without, (_id, _is_true)),
-    22: (Entrust, (bytes_from, bytes_from, _all_bytes)),
+    22: (Entrust, (bytes_from, _all_bytes)),
     23: (Entrusted, (bytes_from, bytes_from)),
     25: (More, (_number, _number)),
     26: (GroupReport, (_id, _text, _list)),

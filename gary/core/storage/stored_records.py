@@ -30,7 +30,7 @@ The records, by table and name:
                                     this host has seen the deployment's data (``known_directories``)
                  used/<deployment>  {hash: at_s}: when Gary last used each volume and path here (``data_uses``)
                  instances/<deployment>
-                                    [digests, tombstones, creators]: whose data this host may have (``tombstones``)
+                                    [digests, creators]: whose data this host may have (``tombstones``)
                  purge/<deployment> [instances, spared, hosts]: what the hosts have yet to delete (``tombstones``)
                  group/<deployment>/<group>
                                     this node's state in a replicated group (``failover.records.SavedGroup``)
@@ -261,12 +261,12 @@ def put_tombstone(deployment: DeploymentId, instances: Iterable[str]) -> PutReco
     return _put(Table.TOMBSTONE, deployment, list(instances))
 
 
-def read_sets(prefix: str, records: Records) -> Iterator[tuple[DeploymentId, list[frozenset[str]]]]:
-    """Yield each deployment that has a record of three sets of strings under ``prefix``."""
+def read_sets(prefix: str, records: Records, count: int) -> Iterator[tuple[DeploymentId, list[frozenset[str]]]]:
+    """Yield each deployment that has a record of ``count`` sets of strings under ``prefix``."""
     for deployment, raw in _under(prefix, records):
         match unpack_or_none(raw):
-            case [list(first), list(second), list(third), *_]:
-                yield deployment, [frozenset(map(str, each)) for each in (first, second, third)]
+            case list(sets) if len(sets) >= count and all(isinstance(each, list) for each in sets[:count]):
+                yield deployment, [frozenset(map(str, each)) for each in sets[:count]]
 
 
 def put_sets(name: str, sets: Sequence[Iterable[str]]) -> Write:

@@ -12,7 +12,7 @@ from gary.core.storage.stored_records import put_sets, put_tombstone, read_sets,
 from gary.model.identity import DeploymentId, NodeId
 from gary.storage.base import PutRecord, Write
 
-_PURGE, _USES = "purge/", "instances/"
+_PURGE, USES = "purge/", "instances/"
 
 
 class Purge(NamedTuple):
@@ -26,9 +26,10 @@ class Purge(NamedTuple):
     hosts: frozenset[NodeId] = frozenset()
 
 
-class _Uses(NamedTuple):
+class Uses(NamedTuple):
+    """The digests of the ``instances`` whose data this host may have, and the keys of their ``creators``."""
+
     instances: frozenset[str] = frozenset()
-    tombstones: frozenset[str] = frozenset()
     creators: frozenset[str] = frozenset()
 
 
@@ -39,10 +40,10 @@ class Tombstones:
     """
 
     def __init__(self, records: Mapping[str, bytes], of_deployments: Mapping[str, bytes] | None = None) -> None:
-        self.purges = {id: Purge(*sets) for id, sets in read_sets(_PURGE, of_deployments or {})}
+        self.purges = {id: Purge(*sets) for id, sets in read_sets(_PURGE, of_deployments or {}, 3)}
         self.expected: dict[DeploymentId, float] = {}
         """Until when this node expects a purge of each of these deployments."""
-        self._uses = {id: _Uses(*sets) for id, sets in read_sets(_USES, of_deployments or {})}
+        self._uses = {id: Uses(*sets) for id, sets in read_sets(USES, of_deployments or {}, 2)}
         self._instances = {id: read_tombstone(raw) for id, raw in records.items()}
 
     def __contains__(self, deployment: object) -> bool:
@@ -62,15 +63,11 @@ class Tombstones:
         return put_tombstone(deployment, known)
 
     def note_uses(self, deployment: DeploymentId, digests: Iterable[str], creators: Iterable[str]) -> Write:
-        """Record the instances whose data this host may have. They include all that its tombstones stand for."""
-        uses = _Uses(frozenset(digests), frozenset(self.instances(deployment)), frozenset(creators))
-        self._uses[deployment] = uses
-        return put_sets(_USES + deployment, uses)
+        self._uses[deployment] = Uses(frozenset(digests), frozenset(creators))
+        return put_sets(USES + deployment, self._uses[deployment])
 
-    def uses(self, deployment: DeploymentId) -> tuple[frozenset[str], set[str], frozenset[str]]:
-        """Return the noted digests, the instances that were removed without a note, and the noted creators."""
-        uses = self._uses.get(deployment, _Uses())
-        return uses.instances, set(self.instances(deployment)) - uses.tombstones, uses.creators
+    def uses(self, deployment: DeploymentId) -> Uses:
+        return self._uses.get(deployment, Uses())
 
     def add_purge(self, deployment: DeploymentId, purge: Purge) -> Write:
         known = self.purges.get(deployment, Purge())

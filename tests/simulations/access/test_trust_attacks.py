@@ -156,7 +156,7 @@ def test_a_farewell_with_a_forged_proof_changes_nothing() -> None:
         st.sampled_from(ENTRIES).map(encode_entry).map(CertificateExchange),
         st.lists(st.binary(max_size=20), max_size=5).map(lambda ids: CompareLedger(tuple(ids), is_answer=False)),
         st.lists(st.binary(max_size=60), max_size=5).map(lambda raws: LedgerStatements(tuple(raws))),
-        st.builds(Entrust, st.binary(max_size=60) | st.sampled_from(forged()), st.binary(max_size=200)),
+        st.builds(Entrust, st.binary(max_size=60) | st.sampled_from(forged()), st.tuples(st.binary(max_size=200))),
         st.binary(max_size=40).map(Entrusted),
     )
 )

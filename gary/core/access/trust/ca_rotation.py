@@ -5,7 +5,7 @@ node had the CA key, losing its disk would leave the cluster unable to issue cer
 other nodes that hold the current CA key, and the CA is announced once one of them has saved it.
 
 Any node can claim to hold the CA key. So the copies are encrypted for that key, and a confirmation is signed with the
-new one. Nodes before format 7 can do neither. They request the key after the announcement, with a proof.
+new one.
 
 An urgent rotation also retires all earlier CAs; see ``gary.core.access.trust.ledger``.
 """
@@ -108,7 +108,7 @@ class CaRotation:
             return ()
         asked = here.rng.sample(key_holders, min(KEY_COPIES_REQUESTED, len(key_holders)))
         for node in asked:
-            here.outbox.send(node, Entrust(rotation.raw, b"", self._copies(node, rotation.signer, secret)))
+            here.outbox.send(node, Entrust(rotation.raw, self._copies(node, rotation.signer, secret)))
         self._waiting[secret.key.public] = confirmed, asked
         try:
             await here.tasks.timeout(confirmed, KEY_COPY_TIMEOUT_S if asked else 0.0)

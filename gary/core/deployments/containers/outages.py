@@ -66,7 +66,7 @@ class Outages:
             return restart_state
         if (away_since := engine_down_since(self._node, state, promise)) is not None:
             return engine_lost(restart_state, away_since)
-        # A format 1 document has no terminal statuses, so only the reason shows that the container had completed.
+        # A migrated promise may have no terminal status. Then only its reason shows that it had completed.
         if container is None or promise.reason_code is ReasonCode.COMPLETED:
             return restart_state
         is_in_doubt = self.was_unwatched(promise) and not container.has_exited_by_itself

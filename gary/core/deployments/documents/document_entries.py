@@ -18,7 +18,7 @@ and every reader passes them on, even if it does not know the kind:
 
   meta/<kind>/<node>/...           a fact of a newer kind; written only by <node>
   meta/formats/<node>              the format that this document may use; the highest value wins
-  meta/early/<node>                the slots with data, and their claims, that <node> found in a document of format 1
+  meta/early/<node>                the slots that the migration has found with data but no home record, and their claims
   meta/homes/<node>/<slot>         the slot's data is on <node>
   meta/findings/<node>             what <node> has found wrong with the data on its host
   meta/hostnames/<node>/<slot>     the hostname that the slot keeps with its data

@@ -116,9 +116,9 @@ class State(Derivable):
     crash_records: tuple[CrashLoop, ...] = ()
     adjustments: tuple[Adjustment, ...] = ()
     early_claims: frozenset[Claim] = frozenset()
-    """The claims to slots with data that were made in format 1, when containers started without a home record."""
+    """The claims to slots with data whose containers have started without a home record; see ``gary.migration``."""
     early_slots: frozenset[tuple[str, Slot]] = frozenset()
-    """The slots that may have written data in format 1, each with its instance."""
+    """The slots that may have written data without a home record, each with its instance."""
     last_parts: dict[type, object] = field(default_factory=dict, compare=False, repr=False)
     """The latest part of each type. The states of one document share this."""
 

@@ -69,7 +69,7 @@ def misplaced_data(
 
 
 def _has_unrecorded_data(state: State, slot: Slot) -> bool:
-    """Whether the slot may have run in format 1, on a host that nothing in the document names."""
+    """Whether the slot may have run before the migration, on a host that nothing in the document names."""
     is_early = any((instance, slot) in state.early_slots for instance in state.instances)
     return is_early and state.data.has_data(slot) and slot not in state.data.latest_moves and not home_of(state, slot)
 
