@@ -61,9 +61,8 @@ def test_a_deploy_then_updates_every_container_on_its_data(name: str) -> None:
     members = {each.name: host for host in cluster.live() for each in host.agent.deployments.values()}
     for app, spec in specs(cluster).items():
         services = tuple(replace(each, environment=(("VERSION", "new"),)) for each in spec.services)
-        cluster.answer(
-            members[app], "deploy", {"spec": to_json(replace(spec, services=services, restore=None, drill=None))}
-        )
+        changed = replace(spec, services=services, restore=None, drill=None)
+        cluster.answer(members[app], "deploy", {"spec": to_json(changed)})
     assert cluster.run_until(lambda: wanted.items() <= versions(cluster).items(), 120.0, 1.0), versions(cluster)
     now = {(host, request.application, request.labels.slot): request for host, request in requests(cluster)}
     for host, old, key, runs in data:
