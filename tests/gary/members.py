@@ -370,6 +370,9 @@ class _Engines(_Collaborator):
     def runtime_for(self, service: Service) -> str | None:
         return "memory" if self._member.has_engine else None
 
+    def runtime_of(self, container_id: str) -> str:
+        return "memory"
+
     def away_since(self, runtime: str | None) -> float | None:
         if self._member.has_engine:
             return None

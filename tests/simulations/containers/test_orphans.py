@@ -6,7 +6,7 @@ from gary.core.agent import Agent
 from gary.core.io.effects import Effect
 from simulations.cluster import Cluster
 from simulations.host import Host
-from tests.simulations.support import SEEDS, app, cluster_of, per_host, settled
+from tests.simulations.support import SEEDS, app, cluster_of, per_host, runs, settled
 
 seeds = pytest.mark.parametrize("seed", SEEDS)
 
@@ -44,11 +44,14 @@ def test_a_container_that_starts_after_its_node_was_removed_is_stopped(seed: int
     affected.timing.start_s = (12.0, 12.0)
     (container,) = affected.engine.present(cluster.clock.now)
     affected.engine.crash(container.id, cluster.clock.now)
-    cluster.run(3.0)
+    cluster.run(2.0)
+    cluster.post(affected, "drain", {})  # Otherwise the node would be invited again, and keep its replica.
+    cluster.run(1.0)
     remove_member(cluster, affected)
     cluster.run(7.0)
     assert cluster.run_until(lambda: per_host(cluster)[affected.name] == 1, 10.0)
     assert cluster.run_until(lambda: not affected.engine.present(cluster.clock.now), 20.0)
+    assert runs(cluster, 4)
 
 
 @pytest.mark.long

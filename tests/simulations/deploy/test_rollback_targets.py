@@ -160,7 +160,7 @@ def test_a_release_is_no_target_if_its_service_begins_to_crash_under_the_next_on
     shop.pair("web1", "worker2-late")
     shop.pair("web3", "worker2-late")
     shop.cluster.run(60.0)
-    assert (shop.outcomes(), shop.target()) == (["succeeded", "succeeded", "failed"], 1)
+    assert (shop.outcomes(), shop.target()) == (["succeeded"] * 3, 1)  # The last deploy has not changed the worker.
 
 
 def test_a_release_has_worked_although_a_replica_found_no_host(shop):

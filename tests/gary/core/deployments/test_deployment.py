@@ -96,6 +96,7 @@ def test_an_own_promise_learned_from_a_peer_is_acted_on_only_after_it_is_on_disk
     reset.flush()
     reset.deployment.evaluate(reset.now)
     assert started(reset) == ["web/1"]
+    reset.flush()
     reset.has_disk = False
     reset.deployment.sync.compare(reset.now)
     talk(members)

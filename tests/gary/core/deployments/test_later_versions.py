@@ -24,6 +24,7 @@ from gary.model.identity import NodeId
 from gary.model.reasons import Reason
 from gary.model.roles import Role
 from gary.runtime.base import Container, ContainerState, Labels
+from gary.spec import fingerprint
 from tests.gary.facts import G1, G2, INSTANCE, A, B, C, Copy, promise, service, spec, view
 from tests.gary.members import ID, group, later, talk
 
@@ -151,6 +152,8 @@ LATER = (("later", msgpack.packb("than this")),)
 def test_a_node_keeps_running_its_slot_of_a_service_that_it_does_not_understand() -> None:
     members = group(A, B)
     members[B].has_engine = True
+    labels = Labels(ID, "web/2", str(G1), fingerprint(service()), B)
+    members[B].here = [Container("c-web/2", "web/2", labels, ContainerState.RUNNING)]
     # This version cannot read the replica count, so it sees the default of one replica.
     members[A].write(lambda draft: draft.deploy(G2, spec(service(unread=LATER, update_parallelism=0), resilience=1)))
     talk(members)
