@@ -135,7 +135,7 @@ def _is_settled(status: StatusReply) -> bool:
     """Whether the deploy cannot converge without an outside event, usually because nothing is in progress."""
     if any(slot["reason_code"] == ReasonCode.NOT_COPIED for slot in status["slots"]):
         return True
-    if rolling_update_status.are_in_progress(status):
+    if rolling_update_status.are_in_progress(status) or _is_failing_over(status):
         return False
     if any(row["code"] == ProblemCode.ADDRESS_NOT_HELD for row in status["problems"]):
         return False  # A claim command may still be running. It has its own time limit.
@@ -154,6 +154,13 @@ def _is_settled(status: StatusReply) -> bool:
     # A replica that waits for another one counts as in progress unless some replica has a problem, because a job may
     # run for a long time.
     return _SETTLED_STATES.issuperset(states) and (len(states) == len(slots) or not _PROBLEM_STATES.isdisjoint(states))
+
+
+def _is_failing_over(status: StatusReply) -> bool:
+    """Whether a replica is about to start on another host. That first waits for a lease to end, or for an agent."""
+    waits = (group["waiting"] for group in status.get("replication", ()))
+    is_taking_over = any(wait and wait["code"] == "taking_over" for wait in waits)
+    return is_taking_over or any(slot.get("awaits_failover") for slot in status["slots"])
 
 
 class ProgressView(Protocol):

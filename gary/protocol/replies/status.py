@@ -194,7 +194,10 @@ class JobProgress(TypedDict, total=False):
 
 
 class SlotRow(JobProgress):
-    """A slot has a row for each node that runs it, or else one whose ``state`` is ``held`` or ``unkept``."""
+    """A slot has a row for each node that runs it, or else one whose ``state`` is ``held`` or ``unkept``.
+
+    ``awaits_failover``: its node is down, any other may replace it, and none has declined so far.
+    """
 
     slot: str
     service: str
@@ -207,6 +210,7 @@ class SlotRow(JobProgress):
     reason_code: str
     restarts: int
     paused: NotRequired[bool]
+    awaits_failover: NotRequired[bool]
     container: str | None
     ports: list[PortRow]
 

@@ -79,6 +79,7 @@ def _slot_row(
     # A node that is down keeps its promise, even if the slot has run elsewhere since.
     claims = {each.node: each.claim for each in state.by_slot.get(slot, ()) if each.once_healthy}
     lost = assignment.lost if not claims or max(claims, key=claims.__getitem__) in assignment.lost else ()
+    is_completed = is_completed_and_unassigned(state, assignment)
     return {
         "slot": slot,
         "service": service_of(slot),
@@ -86,10 +87,11 @@ def _slot_row(
         "node": None,
         "node_name": None,
         "generation": None,
-        "current": is_completed_and_unassigned(state, assignment),
+        "current": is_completed,
         "reason": f"last ran on {', '.join(map(names, lost))}" if lost else "",
         "reason_code": (ReasonCode.OTHER if lost else ReasonCode.NONE).value,
         "restarts": 0,
+        "awaits_failover": bool(assignment.lost) and not (is_completed or assignment.held or refusals(slot, reports)),
         "container": None,
         "ports": [],
     }

@@ -1,0 +1,75 @@
+"""A deploy waits for a failover that is under way, and does not wait for one that cannot happen."""
+
+import pytest
+
+from gary.cli.deploy.deploy_wait import STALL_TIMEOUT_S, DeployWatch, Progress
+from gary.spec import Partition
+from tests.simulations.replicated import OFTEN, Replicated, database
+from tests.simulations.support import app, cluster_of, first_of, settled, soak
+
+pytestmark = pytest.mark.long
+
+TIMEOUT_S = 120.0
+
+
+def outcome(cluster, host, spec):
+    """Deploy ``spec`` and wait as the CLI does. Return how that ends, and after how many seconds."""
+    answer, began = cluster.deploy(host, spec).item, cluster.clock.now
+    watch = DeployWatch(answer["generation"], TIMEOUT_S, began, answer["stamp"])
+    while True:
+        status = cluster.answer(host, "status", {"app": "shop"})
+        print(
+            round(cluster.clock.now - began),
+            [(s["state"], s["reason"]) for s in status["slots"]],
+            [g["waiting"] and g["waiting"]["code"] for g in status.get("replication", ())],
+        )
+        if (progress := watch.judge(status, cluster.clock.now)) is not Progress.GOING_ON:
+            return progress, cluster.clock.now - began
+        cluster.run(1.0)
+
+
+def replicated(partition):
+    world = Replicated(3)
+    home = world.deploy(database(partition, OFTEN))
+    assert world.cluster.run_until(lambda: len(world.holders()) > 1, 30.0)
+    world.cluster.run(12.0)
+    return world.cluster, home, [host for host in world.cluster.hosts if host is not home]
+
+
+FAULTS = {
+    "host": lambda cluster, host: cluster.kill(host),
+    "agent": lambda cluster, host: cluster.kill(host, with_host=False),
+    "network": lambda cluster, host: cluster.cut(host),
+    "engine": lambda cluster, host: host.engine.go_down(),
+}
+
+
+@pytest.mark.parametrize("partition", [Partition.FAILOVER, soak(Partition.HEAL)])
+@pytest.mark.parametrize("fault", first_of("agent", "host", "network", "engine"))
+def test_a_deploy_waits_until_a_copy_has_taken_over(fault, partition):
+    cluster, home, others = replicated(partition)
+    FAULTS[fault](cluster, home)
+    assert outcome(cluster, others[0], database(partition, OFTEN, image="next"))[0] is Progress.WHOLE
+
+
+@pytest.mark.parametrize("fault", first_of("agent", "host", "network", "engine"))
+def test_a_deploy_waits_until_stateless_replicas_are_replaced(fault):
+    cluster = settled(cluster_of(4, 1), app(3))
+    first, *_, last = (host for host in cluster.hosts if [host.name] in cluster.running().values())
+    FAULTS[fault](cluster, last)
+    assert outcome(cluster, first, app(3, image="next"))[0] is Progress.WHOLE
+
+
+@pytest.mark.parametrize(("partition", "lost"), [(Partition.HOLD, 0), (Partition.FAILOVER, 1)])
+def test_a_deploy_does_not_wait_for_data_that_no_failover_brings_back(partition, lost):
+    cluster, home, others = replicated(partition)
+    for host in (home, *others[:lost]):
+        cluster.kill(host)
+    progress, waited_s = outcome(cluster, others[-1], database(partition, OFTEN, image="next"))
+    assert (progress, waited_s < 3 * STALL_TIMEOUT_S) == (Progress.STUCK, True)
+
+
+def test_a_deploy_does_not_wait_for_a_replacement_that_no_host_can_run():
+    cluster = settled(cluster_of(3, 1), app(3, replicas_per_node_max=1))
+    cluster.kill(cluster.hosts[2])
+    assert outcome(cluster, cluster.hosts[0], app(3, replicas_per_node_max=1, image="next"))[0] is Progress.STUCK
