@@ -51,6 +51,7 @@ from gary.core.deployments.scheduling.placement import requirement
 from gary.core.deployments.scheduling.volunteer_search import Recruitment
 from gary.core.deployments.status.member_losses import MemberLosses
 from gary.core.deployments.status.problem_log import ProblemLog
+from gary.core.deployments.updates.holdings import held_host_ports
 from gary.core.deployments.volumes.data_check import unheard_owners
 from gary.core.deployments.volumes.data_gate import DataGate
 from gary.core.deployments.volumes.finding_publisher import FindingPublisher
@@ -544,6 +545,10 @@ class Deployment:
         """Return the resources that each of this node's slots needs."""
         services = ((own, self.state.versions.promised(own)) for own in self.state.promises_of(self._node.node))
         return [requirement(each).using(self.memory.arriving(own)) for own, each in services if each is not None]
+
+    def held_ports(self) -> frozenset[tuple[int, str]]:
+        """Return the host ports that a rollback would need on this node."""
+        return held_host_ports(self.state, self._node.cluster.alive, self._node.node)
 
     def situation(self) -> dict[Slot, SlotAssignment]:
         return current_assignments(self.state, self.view())

@@ -10,6 +10,7 @@ from ipaddress import IPv4Network
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.host_networks import clients, private_networks
+from gary.core.deployments.networks.ingress_ports import ingress_versions
 from gary.core.deployments.networks.network_shares import Shared, Shares, shares_of
 from gary.core.deployments.networks.preview_isolation import with_previews_enclosed
 from gary.core.deployments.networks.range_set import RangeSet
@@ -62,7 +63,7 @@ class NetworkPart:
     def served_ports(self) -> set[tuple[str, int | None]]:
         """The ingress ports on this host, except those of stopped services."""
         here = {(port.protocol, port.host_port) for network in self.networks for port in network.ingress}
-        running = (service for service in self.state.services.values() if service.replicas) if here else ()
+        running = (service for service in ingress_versions(self.state, self.view) if service.replicas) if here else ()
         return {(port.protocol, port.host) for service in running for port in service.ingress} & here
 
     @cached_property

@@ -503,6 +503,7 @@ class Cluster:
             frozenset(node for node in self.refused if node in self.alive),
             awaited=self.awaited,
             entries=entries,
+            entries_of=self._entries,
             vote_only=self.vote_only,
             node_names=self._node_names(state),
             host_epoch=self.host_epoch,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import signal
 import sys
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta
 from typing import Any
@@ -97,9 +98,9 @@ def test_no_request_by_name_or_ingress_is_lost_during_an_update_or_a_rollback(
     first, second = nodes
     clients = Inside(first, "caller/1"), Inside(second, "visitor/1")
 
-    def deploy(*command: str, retries: int = 300) -> None:
+    def deploy(*command: str, retries: int = 300, published: int = 8080) -> None:
         web: dict[str, Any] = service(second, *command)
-        web["ports"] = [{"target": PORT, "published": 8080, "mode": "ingress"}]
+        web["ports"] = [{"target": PORT, "published": published, "mode": "ingress"}]
         web["healthcheck"] = {"test": f"nc 127.0.0.1 {PORT} </dev/null", "interval": "0.5s", "retries": retries}
         web["deploy"]["update_config"] = {"order": "start-first", "failure_action": "rollback"}
         caller = service(first, *asking_patiently(f"web {PORT}"))
@@ -116,13 +117,46 @@ def test_no_request_by_name_or_ingress_is_lost_during_an_update_or_a_rollback(
     before = [len(responses(client)) - 1 for client in clients]
     deploy(*answering("echo two"))
     with pytest.raises(GaryCommandError, match="web rolled back: web/1: the health check failed"):
-        deploy(*SLEEP, retries=1)
+        deploy(*SLEEP, retries=1, published=8081)
 
     assert sorted(container.slot for container in second.running()) == ["visitor/1", "web/1"]
     for client, since in zip(clients, before, strict=True):
         answers = [(answer, len(list(run))) for answer, run in itertools.groupby(responses(client)[since:])]
         print(f"{client.slot}: {answers}")
         assert [answer for answer, _ in answers] == ["one", "two"]
+
+
+@pytest.mark.soak
+def test_a_failed_update_keeps_its_old_ingress_port_until_a_later_one_has_succeeded(
+    hosts: Cluster, nodes: list[Host]
+) -> None:
+    first, second = nodes
+
+    def file(name: str, command: Sequence[str], published: int, target: int = PORT, retries: int = 300) -> dict:
+        web: dict[str, Any] = service(second, *command)
+        web["ports"] = [{"target": target, "published": published, "mode": "ingress"}]
+        web["healthcheck"] = {"test": f"nc 127.0.0.1 {PORT} </dev/null", "interval": "0.5s", "retries": retries}
+        web["deploy"]["update_config"] = {"order": "start-first", "monitor": "1s"}
+        return {"name": name, "services": {"web": web}}
+
+    def answer() -> str:
+        return visitor.run("sh", "-c", f"nc -w 2 {address(second.number)} 8082 </dev/null; true").strip()
+
+    hosts.deploy(first, {"name": "town", "services": {"visitor": service(first, *SLEEP) | {"network_mode": "host"}}})
+    visitor, blog = Inside(first, "visitor/1"), file("blog", answering("echo blog"), 8082)
+    hosts.deploy(first, file("shop", answering("echo one"), 8082))
+    for published, target in ((8082, PORT + 1), (8083, PORT)):
+        hosts.deploy(first, file("shop", SLEEP, published, target, retries=1), "--detach")
+        hosts.eventually(lambda: "web paused" in first.agent.run("status", "shop").output, DEPLOY_TIMEOUT_S, "it fails")
+        assert answer() == "one"
+    with pytest.raises(GaryCommandError, match="cannot publish port 8082/tcp"):
+        hosts.deploy(first, blog)
+    first.agent.gary("rollback", "shop")
+    assert answer() == "one"
+    hosts.deploy(first, file("shop", answering("echo two"), 8083))
+    hosts.eventually(lambda: not answer(), DEPLOY_TIMEOUT_S, "the old port is closed")
+    hosts.deploy(first, blog)
+    hosts.eventually(lambda: answer() == "blog", DEPLOY_TIMEOUT_S, "the other application has the port")
 
 
 def test_a_deploy_that_rolls_back_shows_the_logs_of_the_removed_container(hosts: Cluster, nodes: list[Host]) -> None:

@@ -93,12 +93,16 @@ def test_a_rollback_does_not_combine_services_into_a_spec_that_a_deploy_would_re
     assert_not_rolled_back(cluster, cause)
 
 
-@pytest.mark.parametrize("settings", [PORT, soak(DOMAIN), soak(ADDRESS)])
-def test_a_rollback_does_not_take_back_what_another_application_has_got_meanwhile(settings):
-    cluster = running(shop(replace(WEB, **settings)), ends_after_s=20.0)
-    deployed(cluster, cluster.hosts[0], shop(replace(BROKEN, update=replace(BROKEN.update, monitor_s=30.0))))
+@pytest.mark.parametrize("settings", [DOMAIN, soak(ADDRESS)])
+def test_a_rollback_does_not_take_back_what_another_application_has_got_in_a_partition(settings):
+    cluster = running(shop(on(replace(WEB, **settings), "n0"), resilience=1), ends_after_s=40.0)
+    broken = replace(BROKEN, update=replace(BROKEN.update, monitor_s=50.0))
+    deployed(cluster, cluster.hosts[0], shop(on(broken, "n0"), resilience=1))
+    cluster.cut(cluster.hosts[1])
     cluster.run(10.0)
-    deployed(cluster, cluster.hosts[0], Spec("blog", (replace(WEB, **settings),)))
+    deployed(cluster, cluster.hosts[1], Spec("blog", (replace(WEB, **settings),)), new_data=True)
+    cluster.heal()
+    cluster.run(10.0)
     assert_not_rolled_back(cluster, "another application")
 
     cluster.answer(cluster.hosts[0], "remove", {"app": "blog"})

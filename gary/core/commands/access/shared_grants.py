@@ -24,6 +24,7 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.addresses import APPLICATION_ID_LENGTH
 from gary.core.deployments.scheduling.placement import unmet_constraint
+from gary.core.deployments.updates.holdings import HELD_HINT, held_host_ports, held_specs, outgoing_specs
 from gary.core.volumes.data_users import SALT_SIZE_BYTES
 from gary.core.volumes.path_search import salted_hash
 from gary.model.errors import CommandError, ErrorCode
@@ -52,7 +53,7 @@ async def check_added(here: CommandedNode, command: Command | None, deployment: 
     is_confined = command.is_confined if command else bool(state.creator)
     is_limited = bool(key) and not here.key_access.has_role(key, Role.DEPLOY)
     opens_none = state.drill or (command and command.operation in (ops.RUN, ops.RESOLVE_RUN))
-    ports = {} if opens_none else _added_ports(here, state.spec, spec)
+    ports = {} if opens_none else _added_ports(here, state, spec)
     declared = {domain for each in spec.services for domain in declared_domains(each)} - domains_of(state.spec)
     changed = changed_claims(state.spec or Spec(spec.name, ()), spec) if is_confined else set()
     claims = changed | (set() if state.drill else declared)
@@ -78,9 +79,9 @@ async def check_added(here: CommandedNode, command: Command | None, deployment: 
         raise CommandError(ErrorCode.CONFLICT, message, "nothing was changed; try again")
 
 
-def _open_ports(here: CommandedNode, spec: Spec | None) -> Iterator[tuple[str, str]]:
+def _open_ports(here: CommandedNode, *specs: Spec) -> Iterator[tuple[str, str]]:
     """Yield each ingress port with its entry nodes. Without ``entries``, every node may become one."""
-    for service in (each for each in (spec.services if spec else ()) if each.ingress and each.replicas):
+    for service in (each for spec in specs for each in spec.services if each.ingress and each.replicas):
         nodes = [_ALL_NODES]
         if service.entries:
             rooms = {m.node: here.cluster.room(m.node) for m in here.swim.members() if m.node not in here.cluster.left}
@@ -88,16 +89,18 @@ def _open_ports(here: CommandedNode, spec: Spec | None) -> Iterator[tuple[str, s
         yield from ((f"{port.host}/{port.protocol}", node) for port in service.ingress for node in nodes)
 
 
-def _host_ports(state: State) -> Iterator[tuple[str, str]]:
-    """Yield each port that a replica publishes on its own node, with that node."""
+def _host_ports(here: CommandedNode, state: State) -> Iterator[tuple[str, str]]:
+    """Yield each port that a replica publishes on its own node, or would after a rollback, with that node."""
+    for node in state.holders:
+        yield from ((f"{port}/{protocol}", node) for port, protocol in held_host_ports(state, here.cluster.alive, node))
     for promise in (each for promises in state.active_promises.values() for each in promises):
         if service := state.versions.promised(promise):
             yield from ((f"{port.host}/{port.protocol}", promise.node) for port in service.fixed_ports)
 
 
-def _added_ports(here: CommandedNode, old: Spec | None, new: Spec) -> dict[str, str]:
+def _added_ports(here: CommandedNode, state: State, new: Spec) -> dict[str, str]:
     """Map each use by another application that would clash, as ``answer_search`` names it, to the port of ``new``."""
-    kept = set(_open_ports(here, old))
+    kept = set(_open_ports(here, state.spec, *outgoing_specs(state, here.cluster.alive)) if state.spec else ())
     return {
         f"{port} on {other}": port
         for port, node in _open_ports(here, new)
@@ -143,15 +146,16 @@ def _taken(found: str, ports: dict[str, str]) -> CommandError:
     else:
         what = f"use the domain {found}"
         hint = "first deploy that application without the domain; only an admin can change a route of a shared one"
-    return CommandError(ErrorCode.NAME_TAKEN, f"cannot {what}: another application has it", hint)
+    return CommandError(ErrorCode.NAME_TAKEN, f"cannot {what}: another application has it", f"{hint}. {HELD_HINT}")
 
 
 async def answer_search(here: CommandedNode, command: Command) -> SearchDomainsReply:
     """Reply with the hashes of others' domains and ports. A network knows domains also while their nodes are down."""
     salt, used = command["salt"], set[tuple[str, str]]()
     for id, state in ((id, each.state) for id, each in here.deployments.items() if not each.state.drill):
-        used |= {(id[:APPLICATION_ID_LENGTH], name) for name in (claims_of(state.spec) if state.spec else ())}
-        for port, node in (*_open_ports(here, state.spec), *_host_ports(state)):
+        specs = held_specs(state, here.cluster.alive)
+        used |= {(id[:APPLICATION_ID_LENGTH], name) for spec in specs for name in claims_of(spec)}
+        for port, node in (*_open_ports(here, *specs), *_host_ports(here, state)):
             used |= {(id[:APPLICATION_ID_LENGTH], f"{port} on {each}") for each in (node, _ANY_NODE)}
         for guest in (each for each in state.guests if not state.is_gone(each.node)):
             labels = guest.routing.labels + guest.routing.service_labels if guest.routing else ()

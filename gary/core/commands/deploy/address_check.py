@@ -14,6 +14,7 @@ from gary.core.commands.command import Command
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.peers import ask_all
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.updates.holdings import HELD_HINT, held_specs
 from gary.core.io.address_requests import CheckAddress
 from gary.core.tasks import TaskFailed
 from gary.model.errors import CommandError, ErrorCode
@@ -80,7 +81,8 @@ def _check_known(here: CommandedNode, id: DeploymentId, address: str, *, is_on_l
 
 def _used_by_others(here: CommandedNode, id: DeploymentId) -> Iterator[str]:
     for deployment in (each for each in here.deployments.values() if each.id != id):
-        yield from (address for service in deployment.state.services.values() for address in service.floating_addresses)
+        services = (service for spec in held_specs(deployment.state, here.cluster.alive) for service in spec.services)
+        yield from (address for service in services for address in service.floating_addresses)
 
 
 def _digest(salt: str, address: str) -> str:
@@ -90,5 +92,5 @@ def _digest(salt: str, address: str) -> str:
 def _refusal(address: str, reason: str) -> CommandError:
     hint = "choose an address that no machine has, outside the range of your DHCP server"
     if reason == _OTHER_APPLICATION:
-        hint = "choose another address, or put both applications behind one reverse proxy"
+        hint = f"choose another address, or put both applications behind one reverse proxy. {HELD_HINT}"
     return CommandError(ErrorCode.REFUSED, f"cannot use the address {address}: {reason}", hint)

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from gary.core.commands.replies.slot_json import reported_container
 from gary.core.deployments.documents.promises import Promise
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.networks.ingress_ports import ingress_versions, is_entry
 from gary.core.deployments.networks.traffic_targets import host_rank, reachable
 from gary.core.deployments.scheduling.assignment import current_slots, is_believed_healthy
 from gary.core.deployments.scheduling.cluster_view import ClusterView
@@ -54,9 +55,9 @@ def ingress_rows(
 ) -> list[EntryRow]:
     """Return the addresses at which ingress ports lead to a replica that gets traffic, and that nothing else uses."""
     served = {service_of(holder.slot) for holder in _traffic_targets(state, view)}
-    return [
+    rows: list[EntryRow] = [
         {
-            "service": name,
+            "service": service.name,
             "node": node,
             "node_name": names(node),
             "address": reports[node].get("address", ""),
@@ -64,13 +65,17 @@ def ingress_rows(
             "container_port": port.container,
             "protocol": port.protocol,
         }
-        for name, service in state.services.items()
+        for service in ingress_versions(state, view)
         for port in service.ingress
-        if name in served and port.host is not None
+        if service.name in served and port.host is not None
         for node in sorted(reports, key=names)
-        if node in view.entries.get(name, state.holders)
+        if is_entry(state, view, service, node) and (service.entries or node in state.holders)
         if (port.protocol, port.host) not in paths.get(node, NO_REPORT).taken_ports
     ]
+    newest: dict[tuple[NodeId, int, str], EntryRow] = {}
+    for row in rows:
+        newest.setdefault((row["node"], row["port"], row["protocol"]), row)
+    return list(newest.values())
 
 
 def _traffic_targets(state: State, view: ClusterView) -> list[Promise]:

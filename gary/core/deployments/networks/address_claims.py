@@ -38,6 +38,7 @@ from gary.core.deployments.networks.addresses import (
     position_of,
     rotated,
 )
+from gary.core.deployments.networks.ingress_ports import ingress_versions, is_entry
 from gary.core.deployments.networks.range_set import RangeSet
 from gary.core.deployments.networks.virtual_claims import virtual_claims
 from gary.core.deployments.scheduling.assignment import failover_order
@@ -169,8 +170,7 @@ def forwarding_network(state: State, service: Service) -> str:
 
 def ingress_network(state: State, view: ClusterView, service: Service) -> str:
     """Return the network through which this node forwards the service's published ports; empty if it forwards none."""
-    is_entry = not service.entries or view.node in view.entries.get(service.name, ())
-    return forwarding_network(state, service) if service.ingress and is_entry else ""
+    return forwarding_network(state, service) if service.ingress and is_entry(state, view, service, view.node) else ""
 
 
 # Ranges
@@ -232,7 +232,7 @@ def _free_ranges(seed: str, space: IPv4Network, taken: Iterable[IPv4Network]) ->
 def _forwards_ports(state: State, view: ClusterView, network: str, occupied: Collection[IPv4Network]) -> bool:
     """Whether this host needs a subnet in the network to forward published ports, even without containers in it."""
     addresses = state.network.allocation.ranges.get(network)
-    leads_there = any(ingress_network(state, view, service) == network for service in state.services.values())
+    leads_there = any(ingress_network(state, view, service) == network for service in ingress_versions(state, view))
     return leads_there and addresses is not None and not is_occupied(addresses, occupied)
 
 

@@ -17,15 +17,17 @@ from gary.core.deployments.networks.address_claims import (
 )
 from gary.core.deployments.networks.address_keys import address_key, address_keys
 from gary.core.deployments.networks.dns_records import zone
-from gary.core.deployments.networks.network_services import NetworkService, services_in
+from gary.core.deployments.networks.ingress_ports import ingress_versions
+from gary.core.deployments.networks.network_services import NetworkService, best_addresses, services_in
 from gary.core.deployments.networks.network_shares import Shared, Shares, shares_of
 from gary.core.deployments.networks.per_client_dns import ClientNames
 from gary.core.deployments.networks.standings import standings
+from gary.core.deployments.networks.traffic_targets import reachable
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.model.identity import DeploymentId, NodeId, Slot
+from gary.model.identity import DeploymentId, NodeId, Slot, service_of
 from gary.network.base import SEARCH_DOMAIN, Client, Ingress, PrivateNetwork, VirtualAddress
 from gary.runtime.base import Attachment
-from gary.spec import DEFAULT_NETWORK, Service
+from gary.spec import DEFAULT_NETWORK, Port, Service, fingerprint
 
 
 def network_id(id: DeploymentId, network: str) -> str:
@@ -105,6 +107,7 @@ def private_networks(
     services = {network: services_in(state, view, network) for network in here}
     zones = {network: zone(state, view, network, services[network]) for network in here}
     ids, isolated = {network: network_id(id, network) for network in here}, _isolated_networks(state, view.node)
+    ingress = _ingress(state, view, services)
     return tuple(
         PrivateNetwork(
             id=ids[network],
@@ -118,7 +121,7 @@ def private_networks(
             ),
             is_internal=network in isolated or is_internal(state, network),
             clients=tuple(client for client_network, client in clients if client_network == ids[network]),
-            ingress=tuple(_ingress(state, view, network, services[network])),
+            ingress=tuple(port for through, port in ingress if through == network),
             hosts=zones[network].hosts,
             is_isolated=network in isolated,
             containers=tuple(sorted(standings(state, view, network, services[network].values()))),
@@ -156,11 +159,39 @@ def clients(id: DeploymentId, state: State, view: ClusterView, shares: Shares) -
 
 
 def _ingress(
-    state: State, view: ClusterView, network: str, services: Mapping[str, NetworkService]
-) -> Iterator[Ingress]:
-    """Yield the ingress ports that this host forwards to services through ``network``."""
-    for connected in services.values():
-        if ingress_network(state, view, connected.service) == network:
-            for port in connected.service.ingress:
-                if port.host is not None:
-                    yield Ingress(port.host, port.protocol, port.container, connected.healthy)
+    state: State, view: ClusterView, services: Mapping[str, Mapping[str, NetworkService]]
+) -> list[tuple[str, Ingress]]:
+    """Return the ingress ports of this host, each with the network through which it is forwarded.
+
+    During an update, a port may have several definitions. The newest one that has a replica to lead to counts.
+    """
+    found: dict[tuple[int, str], tuple[str, Ingress]] = {}
+    unserved: dict[tuple[int, str], tuple[str, Ingress]] = {}
+    versions = ingress_versions(state, view)
+    for service in versions:
+        network = ingress_network(state, view, service)
+        if (connected := services.get(network, {}).get(service.name)) is None:
+            continue
+        is_current = service is state.services[service.name]
+        is_changing = any(each.name == service.name and each.ingress != service.ingress for each in versions)
+        for port in service.ingress:
+            if port.host is None:
+                continue
+            key, targets = (port.host, port.protocol), connected.healthy
+            if is_changing or not is_current:
+                listening = (each for each in connected.replicas if _listens(state, view, each.slot, port, versions))
+                targets = best_addresses([each for each in listening if each.is_healthy])
+            if targets:
+                found.setdefault(key, (network, Ingress(*key, port.container, targets)))
+            else:  # A new port leads to the old containers until a new one is healthy.
+                targets = connected.healthy if is_current else ()
+                unserved.setdefault(key, (network, Ingress(*key, port.container, targets)))
+    return list((unserved | found).values())
+
+
+def _listens(state: State, view: ClusterView, slot: Slot, port: Port, versions: Sequence[Service]) -> bool:
+    """Whether the slot's container was deployed with an ingress port that leads to the same container port."""
+    promise = reachable(state, view, slot)
+    running = promise and state.versions.fingerprints.get((promise.generation, service_of(slot)))
+    ports = (each for version in versions if fingerprint(version) == running for each in version.ingress)
+    return any((each.container, each.protocol) == (port.container, port.protocol) for each in ports)

@@ -42,6 +42,7 @@ class ClusterView:
     - ``answering``: nodes that count as down, but whose tunnel answers. Their containers are still reached.
     - ``unwatched``: those of them that have been down for so long that their containers may have stopped.
     - ``entries``: for each service that selects the nodes that publish its ports, the sorted live ones.
+    - ``entries_of(service)``: the same for an earlier version of a service.
     - ``node_names``: the names of the nodes that run slots, if a hostname in the deployment uses a template.
     - ``host_epoch(node)``: the node's first boot epoch since its host booted, or 0 if no reboot is known.
     - ``faults``: what each node, up or down, last reported to be wrong with its host. Only nodes with a fault appear.
@@ -72,6 +73,7 @@ class ClusterView:
     unwatched: frozenset[NodeId] = frozenset()
     zones: Zones = field(default=NO_ZONES, compare=False, repr=False)
     refused_members: Mapping[NodeId, str] = field(default_factory=dict)
+    entries_of: Callable[[Service], tuple[NodeId, ...]] = field(default=lambda _: (), compare=False, repr=False)
 
     @property
     def unwritable(self) -> frozenset[NodeId]:

@@ -10,6 +10,7 @@ from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.members import GONE, MemberRole
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.networks.ingress_ports import is_chosen_entry
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import is_dispensable, live_members, resilience, staying_members
@@ -94,6 +95,7 @@ class Departure:
         is_in_use = is_in_use or bool(run_data_on(self._state, self._node.node))
         is_idle = not is_in_use and not self._slots.handover.is_rebalancing and is_dispensable(self._state, view)
         is_idle = is_idle and not self._node.key_access.is_needed_by_drill(self._state)
+        is_idle = is_idle and not is_chosen_entry(self._state, view)
         if not is_idle and not (is_leaving and self._is_handed_over(view)):
             self._node.supply.stay(self._id)
             self._idle_since = None

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from gary.core.deployments.containers.launch_facts import FactSource
 from gary.core.deployments.containers.obstacles import Obstacle, ObstacleCode, Purpose, obstacle
@@ -112,6 +112,7 @@ class Replacements:
             # The ports in use are known only after the container has been created.
             return UpdateDelay(successor.reason if successor.failures >= FAILURES_TO_FAIL else NONE)
         room, taken = self._node.advertising.room(), self._ports_of_others(before, after, running)
+        room = replace(room, ports=self._node.advertising.reservations.ports_closed_to(self._facts.id))
         missing = replica_order.obstacle(before, after, room, taken)
         if missing is not None:
             # If the slot has already failed on another host, do not offer it again: the old container stays here.
