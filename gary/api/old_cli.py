@@ -19,5 +19,5 @@ def check_cli(path: str, headers: Mapping[str, str]) -> None:
     is_anonymous = tuple(headers) in (_ANONYMOUS_HEADERS, (*_ANONYMOUS_HEADERS, "Content-Type"))
     is_old = (program == "gary" and is_too_old(version)) or (is_anonymous and headers["Host"] == "localhost")
     if is_old and path != ops.VERSION.path:
-        message = f"this gary command is too old for the agent, which has Gary {__version__}"
+        message = f"this CLI is too old for the agent, which has Gary {__version__}"
         raise CommandError(ErrorCode.REFUSED, message, f"upgrade Gary on this machine; {UPGRADE_GUIDE}")

@@ -174,11 +174,11 @@ def load_command(recipe: DumpRecipe) -> tuple[str, ...]:
 
 
 def locate_command(recipe: DumpRecipe, targets: Sequence[str]) -> tuple[str, ...]:
-    """Return the command whose output ``located`` reads. ``targets``: the paths of the container's mounts."""
+    """Return the command whose output ``database_files`` reads. ``targets``: the paths of its mounts."""
     return *_command(recipe, _CONNECT + _TARGETS + _SCRIPTS[recipe].locate), *targets
 
 
-def located(output: str, targets: Sequence[str]) -> DatabaseFiles:
+def database_files(output: str, targets: Sequence[str]) -> DatabaseFiles:
     """Raises ``DataError`` unless ``output`` is that of a ``locate_command`` with these ``targets``."""
     rows = [line.partition(" ") for line in output.removesuffix("\n").split("\n")]
     kinds = ("target", "data", "transient")

@@ -73,7 +73,7 @@ from gary.daemon.loop_stalls import LoopStalls
 from gary.daemon.networks.cluster_sockets import HostSockets
 from gary.daemon.networks.network_requirements import wait_until_installed
 from gary.daemon.networks.private_networks import HostNetworks
-from gary.daemon.old_data import expire_kept_state, open_storage
+from gary.daemon.old_state import expire_kept_state, open_storage
 from gary.daemon.own_memory import OwnMemory
 from gary.daemon.uploads.mounts import Files
 from gary.daemon.work_threads import WorkThreads

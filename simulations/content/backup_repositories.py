@@ -32,7 +32,7 @@ from gary.core.io.backup_requests import (
     SaveManifest,
 )
 from gary.core.io.saved_file_requests import OfferBackupFiles, OfferedFiles, OfferSnapshotFiles
-from gary.daemon.old_data import current_manifest
+from gary.daemon.backups.old_manifests import current_manifest
 from gary.runtime.base import Container, ContainerState
 from gary.spec.host_data import EMPTY, TREE
 from gary.spec.repositories import PASSWORD, Backend

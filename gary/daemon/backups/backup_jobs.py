@@ -47,8 +47,8 @@ from gary.core.io.backup_requests import (
     SaveManifest,
 )
 from gary.core.io.io_requests import IoFailure
+from gary.daemon.backups.old_manifests import current_manifest
 from gary.daemon.io_failures import fails_with
-from gary.daemon.old_data import current_manifest
 from gary.daemon.replication.live_host import LiveHost
 from gary.daemon.volumes.data_host import DataHost
 from gary.daemon.volumes.data_locations import DataLocator, slots_of
@@ -145,7 +145,7 @@ class BackupJobs:
         words = recipes.locate_command(request.recipe, request.targets)
         command = ContainerCommand(self._engine_url, request.container, words, request.confidential, is_public=True)
         output = await self.run_in_job(request.job, lambda job: command.output())
-        return output if isinstance(output, IoFailure) else recipes.located(output, request.targets)
+        return output if isinstance(output, IoFailure) else recipes.database_files(output, request.targets)
 
     async def run_in_job(self, id: str, work: Callable[[HostJob], Coroutine[Any, Any, T]]) -> T | IoFailure:
         """Run ``work`` until it or the job ``id`` ends."""

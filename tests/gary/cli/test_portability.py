@@ -15,8 +15,11 @@ import pytest
 from gary.cli.command_table import MODULES
 
 REPOSITORY = Path(__file__).parents[3]
-OF_LINUX_COMMANDS = ("gary.cli.demo.cluster", "gary.cli.demo.engines")
-"""The modules that only ``gary demo`` loads. ``gary agent`` and ``gary simulate`` do not import their code."""
+OF_LINUX_COMMANDS = ("gary.cli.demo.cluster", "gary.cli.demo.engines", "gary.migration.state_directory")
+"""The modules that only ``gary demo`` and ``gary upgrade --try`` load.
+
+``gary agent`` and ``gary simulate`` do not import their code.
+"""
 LINUX_MODULES = ("gary.system.syscalls", "ctypes", "pynng", "automerge", "aiodocker", "aiohttp", "cryptography")
 """The modules that call Linux, and the agent's libraries."""
 LINUX_ATTRIBUTES = re.compile(

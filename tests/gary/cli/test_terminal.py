@@ -40,7 +40,6 @@ MAY_WRITE = {
     "gary/cli/terminal.py": "the output of the CLI and the simulator",
     "gary/daemon/log_format.py": "the agent's log",
     "gary/cli/images/building.py": "hands the terminal to docker buildx",
-    "gary/cli/setup/container_probe.py": "a pipe to gary setup",
     "gary/cli/setup/port_probe.py": "a pipe to gary setup",
     "gary/compose/__main__.py": "prints a page of the documentation",
     "gary/daemon/access/certificates.py": "a pipe to the agent",

@@ -219,7 +219,7 @@ def test_a_long_log_read_through_another_node_arrives_up_to_its_last_line(observ
 
 def test_doctor_finds_no_problems_on_two_agents(observed: Observations) -> None:
     one, two = observed.examined["one"], observed.examined["two"]
-    own = ["agent", "conditions", "engine process", "disk", "privacy", "host access", "clock", "versions", "upgrade"]
+    own = ["agent", "conditions", "engine process", "disk", "privacy", "host access", "clock", "versions"]
     names = [*own, *TRUST, "address", "members", "capacity", "health"]
     assert (list(one), list(two)) == (names, names)
     reliable = set(names) - {"disk", "health"}  # Disk usage and load depend on the test machine.

@@ -14,7 +14,8 @@ from contextlib import closing
 import pytest
 
 from gary.core.backups.catalog import decode_manifest
-from gary.daemon.old_data import current_manifest, expire_kept_state, open_storage
+from gary.daemon.backups.old_manifests import current_manifest
+from gary.daemon.old_state import expire_kept_state, open_storage
 from gary.migration.state_directory import try_migration
 from gary.model import formats
 from gary.model.errors import StorageFailed
@@ -76,7 +77,7 @@ def test_a_kill_before_any_change_of_the_disk_leaves_the_old_or_the_new_state(st
 def test_a_full_disk_changes_nothing_and_the_next_start_migrates(state):
     old, new = contents(state), migrate(copied(state, "whole"))
     limited = """import resource, signal, sys, pathlib
-from gary.daemon.old_data import open_storage
+from gary.daemon.old_state import open_storage
 from gary.model.errors import StorageFailed
 signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
 for limit in range(0, 1 << 20, 4096):

@@ -32,7 +32,7 @@ else:  # The modules had other names in the commit that writes format 3.
     from gary.runtime.records import Records
 
 if TYPE_CHECKING or READS > 8:
-    from gary.daemon.old_data import open_storage
+    from gary.daemon.old_state import open_storage
 else:
     from gary.storage.sqlite import SqliteStorage as open_storage  # noqa: N813
 

@@ -116,7 +116,9 @@ def test_a_stated_hostname_is_not_part_of_the_stored_spec() -> None:
 
     invalid = to_json(shop())
     invalid["services"]["db"]["hostnames"] = {"1": "two/words"}
-    assert "must be a hostname" in cluster.command(cluster.hosts[0], "deploy", {"spec": invalid}).error.message
+    assert (
+        "must be a hostname" in cluster.command(cluster.hosts[0], "deploy", {"spec": invalid}).error["error"]["message"]
+    )
 
 
 @pytest.mark.parametrize(

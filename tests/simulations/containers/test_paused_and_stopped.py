@@ -159,7 +159,7 @@ def test_a_server_that_stays_exited_is_not_shown_as_running_and_gets_no_traffic(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("mode", "runs_s"), [("replicated", 0.1), ("replicated", 15.0), ("global", 0.1)])
+@pytest.mark.parametrize(("mode", "runs_s"), [("replicated", 0.1), ("replicated", 5.0), ("global", 0.1)])
 def test_a_service_that_keeps_exiting_with_0_gets_a_hint_that_works(mode: str, runs_s: float) -> None:
     shop = Shop("image: web")
     shop.behave("once", Behaviour(ends_after_s=runs_s, exit_code=0))

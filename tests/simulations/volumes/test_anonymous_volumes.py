@@ -48,6 +48,11 @@ class Shop:
             self.cluster.driver.skip_time(host, 2 * FORGET_AFTER_S)
         self.cluster.run(70.0)
 
+    def restart(self, *hosts):
+        for host in hosts:
+            self.cluster.restart(host)
+            self.cluster.run(3.0)
+
     def ask(self, operation, **arguments):
         return self.cluster.answer(self.at, operation, {"app": "shop", **arguments})
 
@@ -176,7 +181,7 @@ def test_a_plain_deploy_after_a_removal_returns_to_the_data_even_through_a_node_
     it.at = next(host for host in it.hosts if not host.agent.deployments)
     it.ask("remove")
     it.cluster.run(10.0)
-    it.install("", *it.cluster.hosts)
+    it.restart(*it.cluster.hosts)
     for host in it.cluster.hosts:
         host.timing.write_s = (0.002, 0.002) if host is it.at else (0.5, 0.5)
     if is_down:
@@ -213,7 +218,7 @@ def test_an_unused_volume_does_not_stop_a_failover_or_change_the_document():
     before = deployment.state
     it.cluster.run(4 * WATCH_S)
     assert deployment.state is before
-    it.install("", it.home)
+    it.restart(it.home)
     assert [row["places"] for row in it.ask("placement")["slots"]] == [[]]
     assert it.deploy(dry_run=True)["host_loss"] == []
     it.switch_off(it.home)

@@ -175,7 +175,7 @@ def test_a_stopped_service_gets_no_volume_from_another_host_than_its_anonymous_o
     it.stop("h1")
     it.settle()
     assert not it.deploy("h1", file.with_mount("queue", "state"))
-    assert "anonymous volumes on" in it.steps[-1]
+    assert "anonymous volumes or a container's files on" in it.steps[-1]
     it.finish()
 
 

@@ -72,7 +72,7 @@ async def check_spec(
     """
     state = State() if deployment is None else deployment.state
     change = _Change(here, deployment, state, command, earlier, locations)
-    if command is not None and command.operation is not ops.DRILL:
+    if command is not None and command.operation not in (ops.DRILL, ops.DRILL_SNAPSHOT):
         spec = limited(here, command, deployment, spec)
     for check in CHECKS:
         try:

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.backups.recipes import located
+from gary.backups.recipes import database_files
 from gary.core.backups.database_files import mount_targets, relative_prefixes, roots_in
 from gary.spec import Mount, MountType, Service
 from gary.volumes.base import DataKind, DataMount
@@ -64,4 +64,4 @@ def test_a_directory_belongs_to_at_most_one_mount_and_keeps_its_path(targets: se
 )
 def test_an_incomplete_answer_of_the_server_fails_the_backup(output: str) -> None:
     with pytest.raises(DataError):
-        located(output, ["/a"])
+        database_files(output, ["/a"])

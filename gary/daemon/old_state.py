@@ -1,4 +1,4 @@
-"""Pass old data through ``gary.migration``, which is imported only then, and delete the copy that it keeps."""
+"""Migrate an old state directory, and delete the copy that stays. Only then is ``gary.migration`` imported."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ import logging
 import time
 from pathlib import Path
 
-from gary.core.backups.catalog import has_earlier_format
 from gary.storage.kept_state import delete_kept_state, kept_state, kept_until_s
 from gary.storage.sqlite import SqliteStorage
 
@@ -28,14 +27,6 @@ def open_storage(state_dir: Path) -> SqliteStorage:
         storage.close()
         raise
     return storage
-
-
-def current_manifest(data: bytes) -> bytes:
-    if not has_earlier_format(data):
-        return data
-    from gary.migration.manifests import migrated_manifest
-
-    return migrated_manifest(data)
 
 
 async def expire_kept_state(state_dir: Path) -> None:
