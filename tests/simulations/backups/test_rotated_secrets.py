@@ -106,3 +106,13 @@ def test_a_snapshot_from_before_the_change_needs_a_choice_too(it: Rotation) -> N
     it.run(f"{restore} --use-secret password=present")
     it.deploy(external.secret("password", b"old"))
     it.run(restore)
+
+
+def test_a_snapshot_has_the_secret_with_which_its_data_ran_although_it_was_taken_after_the_change(it: Rotation) -> None:
+    it.begin_with(replace(DB, replicate=OFTEN))
+    it.deploy(external.secret("password", b"new"))
+    (before,) = (each for each in it.json("snapshots shop/db")["snapshots"] if each["before_update_of"])
+    restore = f"restore shop/db --snapshot {before['id']} --dry-run"
+    assert "the secret password has changed since that snapshot" in it.run(restore, 5)
+    it.deploy(external.secret("password", b"old"))
+    it.run(restore)

@@ -12,7 +12,7 @@ from gary.core.replication.failover.protocol import Position, Record, first_term
 from gary.core.replication.failover.records import LiveStage, decode_position, decode_record, encode_record, short_id
 from gary.core.replication.operations import DATA_MISSING, GroupOperation, Phase
 from gary.core.replication.store.history import kept_snapshots, why_kept
-from gary.model.identity import NodeId, Slot
+from gary.model.identity import NodeId, Slot, service_of
 from gary.model.reasons import ReasonCode
 from gary.protocol.reading import read
 from gary.spec import sources
@@ -34,6 +34,7 @@ class ListedSnapshot:
     """``kept_for``: why the member keeps it until an operator removes it, or an empty string.
 
     ``current_s``: see ``Report``. ``before_update``: the versions of which it is the last snapshot, by slot.
+    ``versions``: those that have been healthy on its data, for the services with external secrets.
     """
 
     position: Position
@@ -43,6 +44,7 @@ class ListedSnapshot:
     is_damaged: bool = False
     current_s: float = 0.0
     before_update: dict[Slot, str] = field(default_factory=dict, hash=False)
+    versions: dict[Slot, str] = field(default_factory=dict, hash=False)
 
     @property
     def id(self) -> str:
@@ -235,6 +237,7 @@ def _snapshots(group: Group) -> list[ListedSnapshot]:
     local = group.local
     kept = kept_snapshots(local.store.snapshots, local.saved)
     updates = before_updates(local)
+    with_secrets = {name for name, each in local.state.services.items() if any(file.external for file in each.files)}
     return [
         ListedSnapshot(
             s.position,
@@ -244,6 +247,7 @@ def _snapshots(group: Group) -> list[ListedSnapshot]:
             local.store.is_damaged(s.position),
             float(local.store.current_s(s.position)),
             updates.get(s.position, {}),
+            {slot: version for slot, version in s.versions or () if service_of(slot) in with_secrets},
         )
         for s in local.store.snapshots[-SNAPSHOTS_MAX:]
     ]

@@ -5,6 +5,7 @@ Any member finds a snapshot by its ID, and forwards the command to the node that
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from gary.core.commands.command import Command
@@ -12,7 +13,7 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.peers import forward
 from gary.core.commands.preconditions import check_not_expelled
 from gary.core.commands.replication.group_json import GroupJson
-from gary.core.commands.replication.member_reports import RESTORE, operation_id
+from gary.core.commands.replication.member_reports import RESTORE, ListedSnapshot, operation_id
 from gary.core.commands.replication.promotion_plan import needs_force
 from gary.core.commands.replication.survey import (
     STATUS_HINT,
@@ -25,15 +26,17 @@ from gary.core.commands.replication.survey import (
 )
 from gary.core.deployments.backups.restores import unfinished
 from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.generation_clocks import dated
 from gary.core.io.snapshot_requests import DeleteSnapshots
 from gary.core.replication.failover.protocol import Position, descends
 from gary.core.replication.failover.records import Snapshot, decode_position
 from gary.core.replication.store.history import is_in_lineage, kept_snapshots
 from gary.model.errors import CommandError, ErrorCode
-from gary.model.identity import NodeId, next_clock
+from gary.model.identity import NodeId, next_clock, service_of
 from gary.model.promotion_hints import promotion_hint
 from gary.protocol import operations as ops
+from gary.spec import Spec
 from gary.spec.external import SecretChoice, changed_since
 from gary.text.shell_commands import shell_command
 
@@ -82,7 +85,7 @@ async def restore(here: CommandedNode, command: Command, deployment: Deployment)
         hint = "try again" if survey.may_home_serve else f"it needs a home, so bring that host back; or, {promote}"
         raise CommandError(ErrorCode.CONFLICT, message, hint)
     source = home if home in hosts else next(iter(hosts))
-    _check_secrets(command, deployment, survey, hosts[source].taken_s)
+    _check_secrets(command, deployment, survey, hosts[source])
     snapshot: LocatedSnapshot = {**json.snapshot(hosts[source]), "node_name": json.names(source)}
     row: RestorePoint = {"kind": RESTORE, "slots": list(survey.slots), "to": json.names(home), "snapshot": snapshot}
     if command.has_flag("dry_run"):
@@ -91,12 +94,11 @@ async def restore(here: CommandedNode, command: Command, deployment: Deployment)
     return await forward(here, deployment, home, ops.BEGIN_SNAPSHOT_RESTORE, arguments, STATUS_HINT)
 
 
-def _check_secrets(command: Command, deployment: Deployment, survey: Survey, taken_s: float) -> None:
-    """Raise ``CommandError`` if an external secret has changed since ``taken_s``, unless the user accepts that."""
+def _check_secrets(command: Command, deployment: Deployment, survey: Survey, snapshot: ListedSnapshot) -> None:
+    """Raise ``CommandError`` if an external secret has changed since ``snapshot``, unless the user accepts that."""
     state, choices = deployment.state, command["secrets"] or {}
-    kept = sorted(state.specs, key=lambda generation: generation.order)
-    earlier = [each for each in kept if dated(state, each).clock <= next_clock(taken_s, 0)]
-    changed = changed_since(state.specs[(earlier or kept[:1])[-1]], state.spec) if state.spec else []
+    assert state.spec is not None
+    changed = sorted({name for spec in _specs_on(state, snapshot) for name in changed_since(spec, state.spec)})
     if names := [name for name in changed if choices.get(name) != SecretChoice.PRESENT]:
         message = f"cannot restore {survey.name}: the secret {names[0]} has changed since that snapshot"
         hint = (
@@ -104,6 +106,24 @@ def _check_secrets(command: Command, deployment: Deployment, survey: Survey, tak
             f"'{shell_command('--use-secret {}=present', names[0])}', and then set the present one in the data"
         )
         raise CommandError(ErrorCode.REFUSED, message, hint)
+
+
+def _specs_on(state: State, snapshot: ListedSnapshot) -> list[Spec]:
+    """Return the services that had run on the data. The time decides only if the snapshot names no known version.
+
+    A snapshot from before an update or a restore is taken after that generation has begun.
+    """
+    known = {(name, each): generation for (generation, name), each in state.versions.fingerprints.items()}
+    ran = ((service_of(slot), known.get((service_of(slot), version))) for slot, version in snapshot.versions.items())
+    if specs := [_with_only(state.specs[generation], name) for name, generation in ran if generation]:
+        return specs
+    kept = sorted(state.specs, key=lambda generation: generation.order)
+    earlier = [each for each in kept if dated(state, each).clock <= next_clock(snapshot.taken_s, 0)]
+    return [state.specs[(earlier or kept[:1])[-1]]]
+
+
+def _with_only(spec: Spec, name: str) -> Spec:
+    return replace(spec, services=tuple(service for service in spec.services if service.name == name))
 
 
 async def remove(here: CommandedNode, command: Command, deployment: Deployment) -> RemoveSnapshotReply:
