@@ -81,7 +81,8 @@ class BackupRepositories:
 
     ``creators`` lists the hosts that began to create one. ``loads`` has each dump that was loaded, with its host.
     ``check_output`` returns what a drill's check prints in a container. While ``firewall_error`` is set, no container
-    can be closed or opened. ``offers`` has the paths of each valid ticket for ``gary cp``, by job.
+    can be closed or opened. ``offers`` has the paths of each valid ticket for ``gary cp``, by job. While
+    ``are_databases_empty``, all dumps are tiny.
     """
 
     def __init__(self, clock: Clock, registry: Registry) -> None:
@@ -90,6 +91,7 @@ class BackupRepositories:
         self.loads: list[tuple[str, Contents]] = []
         self.check_output: Callable[[Container], str] = lambda container: ""
         self.firewall_error = ""
+        self.are_databases_empty = False
         self.offers: dict[str, tuple[str, ...]] = {}
         self._closed: dict[tuple[Host, int, str], tuple[ClosedContainer, ...]] = {}
         self._clock = clock
@@ -190,7 +192,8 @@ class BackupRepositories:
         found = yield from self._use(host, request.access, TRANSFER_S)
         container = self._running(host, request.container, request.command)
         saved = _add(found, StoredSnapshot(request.tags, (Run(host.name, container.labels.slot, self._clock.now),)))
-        return Saved(saved.snapshot, 1024) if request.command == ("dump-nothing",) else saved
+        is_tiny = request.command == ("dump-nothing",) or self.are_databases_empty
+        return Saved(saved.snapshot, 1024) if is_tiny else saved
 
     def _running(self, host: Host, id: str, command: Sequence[str]) -> Container:
         """Return the container in which a command runs. The command ``false`` fails."""

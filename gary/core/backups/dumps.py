@@ -26,10 +26,15 @@ _AFTER_TEMPORARY_SERVER = (
 def small_dumps(
     state: State, saved: Iterable[BackupPart], replaced_bytes: Mapping[Slot, int]
 ) -> Iterator[tuple[Slot, str]]:
-    """Yield each slot whose dump is tiny beside the files that it replaces, with a warning. That is a guess."""
+    """Yield each slot whose dump is tiny beside the files that it replaces, with a warning. That is a guess.
+
+    It does not apply to a recipe, which dumps all of its own server.
+    """
     for dump in (part for part in saved if part.kind is PartKind.DUMP):
         service = state.service(dump.name)
-        if service is None or dict(service.service_labels).get(IGNORE_SMALL_DUMP, "").lower() == "true":
+        if service is None or service.backup.recipe:
+            continue
+        if dict(service.service_labels).get(IGNORE_SMALL_DUMP, "").lower() == "true":
             continue
         if (size_bytes := replaced_bytes.get(dump.name, 0)) > dump.size_bytes * _SIZE_RATIO_MAX:
             warning = (

@@ -138,6 +138,15 @@ def test_a_tiny_dump_is_a_warning_until_a_label_dismisses_it() -> None:
 
 
 @pytest.mark.long
+def test_the_tiny_dump_of_a_recipe_is_no_warning_and_replaces_older_backups() -> None:
+    it = Site(shop(RECIPE, keep=Retention(last=1)), hosts=1)
+    it.backup()
+    it.store.are_databases_empty = True
+    last = it.backup()
+    assert (last["warnings"], it.status()["backup"]["warning"], it.ids()) == ([], "", [last["id"]])
+
+
+@pytest.mark.long
 def test_tiny_dumps_replace_only_each_other_until_a_label_accepts_them() -> None:
     keep = Retention(last=2)
     it = Site(shop(DUMPING, keep=keep), hosts=1)

@@ -30,7 +30,7 @@ def backups(facts: HostFacts) -> Iterable[Finding]:
             yield Finding("backups", Severity.WARNING, f"{last} since it was deployed", why, remedy)
         elif found.warning or found.age_s is None:
             why = found.warning or "it could not be restored after the loss of a host"
-            yield Finding("backups", Severity.WARNING, last, why, f"run: {now}")
+            yield Finding("backups", Severity.WARNING, last, why, f"{'fix that, and ' * bool(found.warning)}run: {now}")
         elif found.check_age_s is None:
             yield Finding("backups", Severity.WARNING, last, "its repository has not been checked yet", f"run: {now}")
         else:
