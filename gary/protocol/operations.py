@@ -434,6 +434,7 @@ LOCAL_PREVIOUS_LOGS: Operation[containers.LogsReply, containers.LogsItem] = Oper
 
 _USE_DATA = Field("use_data", strings, None)
 _NEW_DATA = Field("new_data", flag, False)
+_SECRETS = Field("secrets", mapping, None)
 _CHANGE = (_SPEC, _DRY_RUN, _REPLACE, _CREDENTIAL)
 DEPLOY: Operation[deploy.DeployReply] = Operation(
     "deploy",
@@ -445,6 +446,7 @@ DEPLOY: Operation[deploy.DeployReply] = Operation(
     _SERVICES,
     _USE_DATA,
     _NEW_DATA,
+    _SECRETS,
     traits=_MAY_BE_NEW,
 )
 REMOVE: Operation[deploy.RemoveReply] = Operation(
@@ -695,7 +697,6 @@ BEGIN_PROMOTION: Operation[replication.PromoteReply] = Operation(
 SNAPSHOTS: Operation[replication.SnapshotsReply] = Operation(
     "snapshots", {_VIEW: "replication.snapshots:snapshots"}, f"{_GET}/snapshots", _SLOT
 )
-_SECRETS = Field("secrets", mapping, None)
 RESTORE_SNAPSHOT: Operation[replication.RestoreSnapshotReply] = Operation(
     "restore_snapshot", {_ADMIN: "replication.snapshots:restore"}, f"{_POST}/snapshots/restore", *_SNAPSHOT, _SECRETS
 )

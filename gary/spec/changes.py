@@ -126,6 +126,8 @@ def _change(name: str, old: Service | None, new: Service | None, isolating: Cont
         rest = _change(name, as_started(old), as_started(new), isolating).detail
         return Change(name, Action.SCALE, "; ".join(filter(None, ("stop" if is_stopped(new) else "start", rest))))
     before, after = _entries(as_started(old)), _entries(as_started(new))
+    if isolating:  # An isolated service has the values of external secrets as its own.
+        before["files"], after["files"] = _unlinked(old.files), _unlinked(new.files)
     if old.partition is not new.partition:
         before["partition"], after["partition"] = _partition(old), _partition(new)
     differing, detail = _differences(before, after, isolating)
@@ -313,6 +315,10 @@ def _difference(field: str, old: Any, new: Any) -> str:
     if isinstance(old, tuple):
         return f"{title} {_items_difference(old, new)}"
     return f"{title} {_display(old)} -> {_display(new)}"
+
+
+def _unlinked(files: tuple[File, ...]) -> tuple[File, ...]:
+    return tuple(replace(file, external="", origin="", version="") for file in files)
 
 
 def _files_difference(old: tuple[File, ...], new: tuple[File, ...]) -> str:

@@ -88,7 +88,7 @@ def duplicate_notes(agent: Client, spec: Spec, duplicate: str) -> list[str]:
         names, verb = list(external.restored_values(spec)), "may have"
     return [
         f"the secret {name} {verb} changed since the backup; {duplicate} gets the backup's value, but a deploy to it "
-        "that uses the external secret brings the present one"
+        "that uses the external secret needs --use-secret, and brings the present one"
         for name in names
     ]
 

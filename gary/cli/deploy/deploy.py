@@ -147,6 +147,14 @@ def deploy(
             ),
         ),
     ] = False,
+    use_secret: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--use-secret",
+            metavar="NAME=present",
+            help="Give a duplicate or drill this external secret, although its data has another value; repeatable.",
+        ),
+    ] = None,
     yes: Yes = False,
     as_json: AsJson = False,
     verbose: Verbose = False,
@@ -189,6 +197,7 @@ def deploy(
     if file and NAME.fullmatch(str(file)) and not file.exists():
         hint = f"to deploy one service, run: {shell_command('gary deploy --service {}', str(file))}"
         raise BadInput(f"cannot read the Compose file {file}: no such file", hint=hint)
+    secrets = _secret_choices(use_secret or [])
     named, selected = list(map(normalized_name, services or ())), list[str]()
     choice = ComposeSelection(([file] if file else []) + (files or []), env_files or (), profiles or (), name, named)
     found = read_application(choice, client(context))
@@ -202,6 +211,7 @@ def deploy(
     kept = images_to_keep(found.spec, keep_images or ())
     body: dict[str, object] = {"dry_run": dry_run, "replace": replace, "take_over": take_over, "new_data": new_data}
     body |= {"use_data": use_data} if use_data else {}
+    body |= {"secrets": secrets} if secrets else {}
     body |= {"services": selected} if selected else {}
     outcome = "interrupted; the dry run changed nothing" if dry_run else INTERRUPTED_CHANGE
     warned: list[str] = []
@@ -260,3 +270,12 @@ def deploy(
         for service in () if dry_run or answer.get("is_drill") else found.spec.services:
             print_stdout(*(f"  {service.name} at https://{domain}" for domain in declared_domains(service)))
         print_host_loss(answer, None if dry_run or detach else client(context), is_verbose=verbose or dry_run)
+
+
+def _secret_choices(options: list[str]) -> dict[str, str]:
+    """The error omits the option, which may have a value."""
+    choices = {name: choice for name, _, choice in (option.partition("=") for option in options)}
+    if any(choice != "present" for choice in choices.values()):
+        hint = "to keep the backup's value, store it in a secret of its own; without this option, the deploy says how"
+        raise BadInput("invalid --use-secret: expected NAME=present", hint=hint)
+    return choices

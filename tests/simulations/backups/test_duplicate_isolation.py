@@ -95,7 +95,9 @@ def test_a_deploy_of_some_services_and_a_run_from_a_file_are_refused():
     it = Copy()
     own = replace(WORKER, networks=("own",))
     spec = to_json(Spec(NAME, (own,)))
-    assert "db has the settings of shop" in it.refusal("deploy", spec=spec, services=["worker"])
+    for given in (spec, to_json(Spec(NAME, (WORKER,)))):
+        refusal = it.refusal("deploy", spec=given, services=["worker"])
+        assert ("an isolated copy of shop" in refusal, "add --service" in refusal) == (True, False)
     assert "an isolated copy of shop" in it.refusal("run", spec=spec, service="worker")
 
 

@@ -97,6 +97,53 @@ def test_a_drill_and_a_duplicate_run_with_the_old_value_and_say_so(it: Rotation)
     assert (it.values("copy"), it.values("shop"), it.values("reports")) == ({b"old"}, {b"new"}, {b"new"})
 
 
+STAGING = """
+services:
+  db: {image: db, volumes: [data:/data], secrets: [key, password]}
+volumes: {data: {}}
+secrets:
+  key: {external: true}
+  password: {SOURCE}
+"""
+
+
+def test_the_first_deploy_to_a_duplicate_needs_a_choice_only_for_another_value(it: Rotation, tmp_path: Path) -> None:
+    def deploy(source: str, options: str = "", code: int = 0) -> str:
+        (tmp_path / "staging.yaml").write_text(STAGING.replace("SOURCE", source))
+        return " ".join(it.run(f"deploy {tmp_path}/staging.yaml --name copy {options}", code).split())
+
+    it.begin_with(DB)
+    it.run("restore shop --name copy")
+    assert "~password" not in deploy("external: true", "--dry-run")
+    it.deploy(external.secret("password", b"new"), external.secret("own", b"old"))
+    refusal = deploy("external: true", code=5)
+    assert "the secret password differs" in refusal
+    assert "gary exec copy/db -- cat /run/secrets/password" in refusal
+    assert "--use-secret password=present" in refusal
+    deploy("external: true", "--use-secret key=present", 5)
+    deploy("external: true", "--use-secret password=backup", 2)
+    assert it.values("copy") == {b"old"}
+
+    assert "differs" not in deploy("external: true, name: own", "--dry-run")
+    for value in ("old", "new"):
+        (tmp_path / "password").write_text(value)
+        assert ("the secret password differs" in deploy("file: ./password", "--dry-run")) == (value == "new")
+
+    plan = deploy("external: true", "--use-secret password=present --detach")
+    assert ("~password" in plan, "~key" in plan) == (True, False)
+    it.cluster.run(20.0)
+    assert it.values("copy") == {b"new"}
+    assert "differs" not in deploy("external: true", "--detach")
+
+
+def test_a_deploy_to_a_kept_drill_needs_that_choice_too(it: Rotation) -> None:
+    it.begin_with(DB)
+    it.run("drill shop --backup --keep")
+    it.deploy(external.secret("password", b"new"))
+    with pytest.raises(CommandError, match="the secret password differs"):
+        it.deploy(Spec("shop-drill", (replace(DB, files=FILES),)))
+
+
 def test_a_snapshot_from_before_the_change_needs_a_choice_too(it: Rotation) -> None:
     it.begin_with(replace(DB, replicate=OFTEN))
     restore = f"restore shop/db --snapshot {it.json('snapshots shop/db')['snapshots'][-1]['id']} --dry-run"

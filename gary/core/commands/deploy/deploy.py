@@ -25,6 +25,7 @@ from gary.model.errors import CommandError, ErrorCode
 from gary.protocol import operations as ops
 from gary.spec import Spec
 from gary.spec.hostnames import stated_hostnames, without_hostnames
+from gary.spec.isolation import is_isolated
 
 if TYPE_CHECKING:
     from gary.protocol.replies.deploy import DeployReply
@@ -60,10 +61,12 @@ async def deploy_spec(here: CommandedNode, command: Command, spec: Spec, granted
         from gary.core.commands.deploy.selected_services import with_other_services
 
         spec = with_other_services(here, command, _state_of(here, spec.name), spec)
+    warnings = [] if is_restore else _check_secrets_of_copy(_state_of(here, spec.name), spec, command)
     if (drill := _drill_to_deploy(here, spec.name, granted)) is not None:
         from gary.core.commands.deploy.to_drill import deploy_to_drill
 
-        return await deploy_to_drill(here, command, drill, spec, hostnames)
+        answer = await deploy_to_drill(here, command, drill, spec, hostnames)
+        return {**answer, "warnings": [*answer["warnings"], *warnings]}
     _check_network_keys_included(spec, command)
     check_values_included(spec)
     deployment = still_to_deploy(here, spec.name, granted)
@@ -99,8 +102,16 @@ async def deploy_spec(here: CommandedNode, command: Command, spec: Spec, granted
 
         answer["warnings"] += await backup_warnings(here, spec.name, spec.backup)
     if not is_restore:
-        answer["warnings"] += await host_warnings(here, spec, id)
+        answer["warnings"] += warnings + await host_warnings(here, spec, id)
     return answer
+
+
+def _check_secrets_of_copy(state: State, spec: Spec, command: Command) -> list[str]:
+    if not is_isolated(state.spec):
+        return []
+    from gary.core.commands.deploy.duplicate_secrets import check_secrets
+
+    return check_secrets(state, spec, command.arguments.get("secrets") or {})
 
 
 def _drill_to_deploy(here: CommandedNode, name: str, granted: Deployment | None) -> Deployment | None:

@@ -31,6 +31,9 @@ from gary.text.shell_commands import shell_command
 def with_other_services(here: CommandedNode, command: Command, state: State, given: Spec) -> Spec:
     """Return the selected services of ``given`` and the rest of the deployed spec. Raises ``CommandError``."""
     names = command["services"]
+    if state.original and not state.drill:
+        cause = f"{state.name} is an isolated copy of {state.original}, and its first deploy must have all services"
+        raise _refusal(names, cause)
     if unknown := [name for name in names if given.service(name) is None]:
         raise CommandError(ErrorCode.BAD_REQUEST, f"invalid command: the spec has no service {unknown[0]!r:.80}")
     others = {name: service for name, service in state.services.items() if name not in names}
