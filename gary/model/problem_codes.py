@@ -50,6 +50,8 @@ class ProblemCode(StrEnum):
     """A host that runs a replica has had a [saturated disk](#overloads) within the last minute."""
     CRASH_LOOP = "crash_loop"
     """A replica has [crashed three times](../operating/updates.md#crash-loops), even if it runs at the moment."""
+    SERVER_EXITED = "server_exited"
+    """A [server has exited with 0](../operating/jobs.md#containers-that-exit), and its restart policy leaves it so."""
     REPLICA_FAILING = "replica_failing"
     """A replica fails, is paused, or was [stopped by hand](../operating/containers.md#stop-a-container-with-docker)."""
     REPLICA_NOT_HEALTHY = "replica_not_healthy"
@@ -150,6 +152,11 @@ class ProblemCode(StrEnum):
     """An update has failed or was rolled back. This ends with the next deploy."""
 
 
+REPLICA_CODES = (
+    *(ProblemCode.CRASH_LOOP, ProblemCode.SERVER_EXITED, ProblemCode.REPLICA_NOT_HEALTHY),
+    *(ProblemCode.REPLICA_FAILING, ProblemCode.REPLICA_UNPLACED),
+)
+"""The problems that say why one replica is not healthy. Those that say most come first."""
 CERTIFICATE_CODES = (ProblemCode.CERTIFICATE_MISSING, ProblemCode.CERTIFICATE_EXPIRING, ProblemCode.CERTIFICATE_EXPIRED)
 DOMAIN_CODES = (*CERTIFICATE_CODES, ProblemCode.NO_PROXY, ProblemCode.NO_HTTP_PORT)
 
@@ -176,6 +183,7 @@ _KINDS: dict[str, ProblemKind] = {
     ProblemCode.REPLICA_FAILING: ProblemKind(is_warning=True),
     ProblemCode.REPLICA_NOT_HEALTHY: ProblemKind(is_warning=True),
     ProblemCode.REPLICA_UNPLACED: ProblemKind(is_warning=True),
+    ProblemCode.SERVER_EXITED: ProblemKind(),
     # The service runs on data that is not what the file asks for.
     ProblemCode.DATA_DAMAGED: ProblemKind(check="replication"),
     ProblemCode.DATA_NOT_REPLICATED: ProblemKind(is_warning=True, check="replication"),

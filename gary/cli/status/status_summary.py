@@ -20,6 +20,7 @@ from gary.cli.status.status_output import activity_sections, section, trouble_se
 from gary.cli.status.verdict_output import has_caveat, styled_verdict
 from gary.core.commands.node_names import counted, listed
 from gary.model.identity import service_of
+from gary.model.problem_codes import ProblemCode
 from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
@@ -58,10 +59,16 @@ def summary_page(
 def _heading(answer: StatusReply) -> Text:
     name, services = (answer["name"], "bold"), answer["services"]
     wanted = sum(row["wanted"] for row in services)
-    healthy = sum(row["healthy"] for row in services)
-    has_ended = any(slot.get("job") for slot in answer["slots"]) or any(row["exited"] for row in services)
+    servers = _exited_servers(answer)
+    healthy = sum(row["healthy"] - row["exited"] * (row["name"] in servers) for row in services)
+    has_ended = any(slot.get("job") and slot["service"] not in servers for slot in answer["slots"])
+    has_ended = has_ended or any(row["exited"] and row["name"] not in servers for row in services)
     counts = f": {healthy} of {counted(wanted, 'replica')} healthy{' or done' * has_ended}" if wanted else ""
     return Text.assemble(name, " is ", styled_verdict(answer, ""), counts, ", but needs attention" * has_caveat(answer))
+
+
+def _exited_servers(answer: StatusReply) -> set[str | None]:
+    return {row.get("service") for row in answer["problems"] if row["code"] == ProblemCode.SERVER_EXITED}
 
 
 def _services_table(answer: StatusReply) -> TextTable:
@@ -72,7 +79,8 @@ def _services_table(answer: StatusReply) -> TextTable:
         name = row["name"]
         own = [slot for slot in slots if slot["service"] == name]
         nodes = listed(sorted({slot["node_name"] for slot in own if slot["node_name"]}))
-        table.add(name, _health(row, own), nodes, *[copies.get(name, "")] * bool(copies))
+        health = Text(service_health(row)) if name in _exited_servers(answer) else _health(row, own)
+        table.add(name, health, nodes, *[copies.get(name, "")] * bool(copies))
     return table
 
 

@@ -16,6 +16,8 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.status.current_problems import current_problems, with_last_known_names
 from gary.core.deployments.status.group_health import awaits_restart
 from gary.core.deployments.status.problems import Naming, Problem, host_problems, of_version
+from gary.model.identity import service_of
+from gary.model.problem_codes import REPLICA_CODES
 from gary.spec.stops import is_stopped
 
 if TYPE_CHECKING:
@@ -69,6 +71,8 @@ def _row(problem: Problem, names: Naming) -> ProblemRow:
         "cause": problem.cause,
         "fix": problem.fix,
     }
+    if problem.code in REPLICA_CODES:
+        row["service"] = service_of(problem.item)
     return {**row, "title": problem.title} if problem.title else row
 
 

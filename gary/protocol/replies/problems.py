@@ -4,7 +4,10 @@ from typing import NotRequired, TypedDict
 
 
 class ProblemRow(TypedDict):
-    """``code`` is a ``ProblemCode`` or the name of a host fault. ``node`` is None if no single host is the cause."""
+    """``code`` is a ``ProblemCode`` or the name of a host fault. ``node`` is None if no single host is the cause.
+
+    ``service``: that of the replica, for the ``REPLICA_CODES``.
+    """
 
     node: str | None
     node_name: str | None
@@ -12,6 +15,7 @@ class ProblemRow(TypedDict):
     cause: str
     fix: str
     title: NotRequired[str]
+    service: NotRequired[str]
 
 
 class WithProblems(TypedDict):

@@ -9,6 +9,14 @@ from simulations.cluster import Cluster
 from tests.simulations.simulated_cli import run_gary
 from tests.simulations.support import cluster_of
 
+NEVER_HEALTHY = """
+name: shop
+services:
+  bad: {image: bad, restart: always, healthcheck: {test: 'true'}}
+  client: {image: CLIENT, depends_on: {bad: {condition: service_healthy}}}
+  web: {image: WEB}
+"""
+
 
 @pytest.fixture
 def cluster() -> Cluster:
@@ -58,5 +66,21 @@ def test_a_deploy_that_changes_nothing_still_fails_for_a_crash_loop(cluster, dep
 
 
 @pytest.mark.long
-def test_a_service_that_has_never_been_healthy_fails_every_deploy(deploy):
-    assert deploy(worker="bad", web="one")[0] == deploy(worker="bad", web="two")[0] == 1
+@pytest.mark.parametrize("hosts", [1, 3])
+def test_a_service_that_has_never_been_healthy_fails_only_the_deploys_that_need_it(hosts, tmp_path):
+    cluster, file = cluster_of(hosts, 1), tmp_path / "compose.yaml"
+    for host in cluster.hosts:
+        host.engine.behave("bad", Behaviour(ends_after_s=0.2, healthy_after_s=5.0))
+
+    def deploy(web: str, client: str) -> tuple[int, str]:
+        file.write_text(NEVER_HEALTHY.replace("WEB", web).replace("CLIENT", client))
+        arguments, errors = ("deploy", str(file), "--timeout", "30"), io.StringIO()
+        code, output = run_gary(cluster, cluster.hosts[0], *arguments, errors=errors)
+        return code, output + errors.getvalue()
+
+    assert deploy("one", "one")[0] == 1
+    for web in ("two", "three", "four"):
+        code, output = deploy(web, "one")
+        assert (code, "shop: deployed" in output, "gary rollback" in output) == (0, True, False), output
+        assert "warning: " in next(line for line in output.splitlines() if "bad keeps crashing" in line)
+    assert deploy("four", "two")[0] == 1

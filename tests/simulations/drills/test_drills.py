@@ -9,7 +9,8 @@ import pytest
 
 from gary.model.errors import CommandError, ErrorCode
 from gary.protocol import operations as ops
-from gary.spec import BackupMethod, Mount, MountType, Spec
+from gary.runtime.memory import Behaviour
+from gary.spec import BackupMethod, Healthcheck, Mount, MountType, RestartCondition, RestartPolicy, Spec
 from gary.spec.host_data import UNKNOWN
 from simulations.host import Host
 from tests.gary.cli.dashboard.test_dashboard_views import has_red
@@ -77,6 +78,13 @@ def test_an_empty_dump_fails_the_check_and_a_damaged_repository_fails_the_drill(
     it.repository.error, it.repository.hangs = "", True
     assert it.drill(backup="newest", timeout_s=3)["failures"] == ["timed out after 3 s (reading the backup)"]
     assert it.is_as_before()
+
+
+def test_a_database_that_exits_with_0_fails_the_drill() -> None:
+    policy = RestartPolicy(RestartCondition.ON_FAILURE)
+    it = DrillSite(shop(replace(DB, healthcheck=Healthcheck(("CMD", "true")), restart=policy)))
+    it.home.engine.behave("db", Behaviour(ends_after_s=0.2, exit_code=0, healthy_after_s=5.0))
+    assert it.drill(backup="newest")["failures"] == ["db/1 is not healthy: the server has exited with code 0"]
 
 
 def test_a_failed_load_fails_the_drill_and_leaves_nothing_to_keep() -> None:

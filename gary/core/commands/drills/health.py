@@ -12,6 +12,8 @@ from gary.core.commands.replies.convergence import is_converged
 from gary.core.deployments.backups import restores
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.promises import PromiseState
+from gary.core.deployments.scheduling.assignment import current_assignments
+from gary.core.deployments.status.problems import is_exited_server
 from gary.core.tasks import TaskFailed
 from gary.model.identity import Slot, service_of
 from gary.protocol import operations as ops
@@ -43,7 +45,7 @@ async def wait_until_healthy(
         if source.failure:
             raise TaskFailed(source.failure)
         waiting = [row for row in status["slots"] if row["state"] != "healthy" or row.get("job") == "running"]
-        trouble = _trouble(status)
+        trouble = _trouble(status) | _exited_servers(instance)
         troubled.update(trouble)
         is_healthy = _is_healthy(instance) and not trouble
         before, runs = runs, current_runs(here, instance) if is_healthy else None
@@ -80,6 +82,12 @@ def _trouble(status: DocumentStatus) -> dict[Slot, str]:
         if row["state"] == PromiseState.FAILING:
             found[row["slot"]] = row["reason"]
     return found
+
+
+def _exited_servers(instance: Deployment) -> dict[Slot, str]:
+    assignments = current_assignments(instance.state, instance.view()).values()
+    exited = (each.slot for each in assignments if is_exited_server(instance.state, each))
+    return dict.fromkeys(exited, "the server has exited with code 0")
 
 
 def current_runs(here: CommandedNode, instance: Deployment) -> dict[Slot, tuple[str, float]]:

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Container, Iterable
 
 from gary.core.commands.replies import job_json, update_json
-from gary.core.deployments.containers.crash_loops import inherited_loops
+from gary.core.deployments.containers.crash_loops import inherited_loops, untouched_services
+from gary.core.deployments.containers.dependencies import awaited
 from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.jobs.scheduled_runs import is_update_after_run
@@ -19,11 +20,13 @@ from gary.core.deployments.scheduling.assignment import (
     wanted_slots,
 )
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.core.deployments.status.problems import Problem, is_completed_and_unassigned, is_left_over
+from gary.core.deployments.status.problems import Problem, is_completed_and_unassigned, is_exited_server, is_left_over
 from gary.model.identity import Slot, service_of
 from gary.model.problem_codes import ProblemCode
+from gary.spec.stops import with_needed
 
-_OF_CRASHES = ProblemCode.CRASH_LOOP, ProblemCode.REPLICA_FAILING
+_OF_CRASHES = ProblemCode.CRASH_LOOP, ProblemCode.REPLICA_FAILING, ProblemCode.REPLICA_UNPLACED
+_NEVER_AWAITED = ProblemCode.RUN_OVERDUE, ProblemCode.SERVER_EXITED
 
 
 def is_converged(state: State, view: ClusterView, excused: Container[Slot] = ()) -> bool:
@@ -61,13 +64,27 @@ def is_converged(state: State, view: ClusterView, excused: Container[Slot] = ())
 def is_deployed(state: State, view: ClusterView, degrading: Iterable[Problem]) -> bool:
     """Whether the deployment is whole, apart from what the last deploy neither waits for nor has caused.
 
-    That is a long scheduled run, a replica that has exited in order to be restarted, and an inherited crash loop.
+    That is a long scheduled run, a replica that has exited with 0, and an inherited crash loop with what waits for it.
     """
     inherited = inherited_loops(state)
+    inherited |= _waiting_for(state, view, set(map(service_of, inherited)))
     recycled = {each.slot for each in state.promises if each.is_restarting and each.reason.exit_code == 0}
-    causes = (each for each in degrading if each.code != ProblemCode.RUN_OVERDUE)
+    causes = (each for each in degrading if each.code not in _NEVER_AWAITED)
     is_excused = all(each.code in _OF_CRASHES and each.item in inherited for each in causes)
     return is_excused and is_converged(state, view, inherited | recycled)
+
+
+def _waiting_for(state: State, view: ClusterView, crashing: set[str]) -> set[Slot]:
+    """Return the slots of untouched services that cannot start, because they depend on one that is ``crashing``."""
+    if not crashing or state.spec is None:
+        return set()
+    dependents = {name for name in untouched_services(state) if crashing & with_needed(state.spec, [name])}
+    slots = (slot for slot in wanted_slots(state, view) if service_of(slot) in dependents)
+    return {slot for slot in slots if _has_yet_to_run(state, slot) and awaited(state, view, slot)}
+
+
+def _has_yet_to_run(state: State, slot: Slot) -> bool:
+    return not any(promise.once_healthy for promise in state.by_slot.get(slot, ()))
 
 
 def unavailable_services(state: State, view: ClusterView) -> list[str]:
@@ -79,5 +96,6 @@ def unavailable_services(state: State, view: ClusterView) -> list[str]:
         if any(promise.state is PromiseState.HEALTHY for promise in live_promises(state, view, each.slot))
         or each.awaited
         or is_completed_and_unassigned(state, each)
+        if not is_exited_server(state, each)
     }
     return sorted({service_of(each.slot) for each in assignments} - available)

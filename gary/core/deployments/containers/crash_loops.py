@@ -57,7 +57,6 @@ def inherited_loops(state: State) -> set[Slot]:
         for loop in loops
         if service_of(loop.slot) in untouched and loop.fingerprint == wanted_fingerprint(state, loop.slot)
         if not is_same_version(loop.generation, state.effective)
-        if any(promise.once_healthy for promise in state.by_slot.get(loop.slot, ()))
     }
 
 

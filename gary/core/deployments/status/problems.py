@@ -38,6 +38,7 @@ from gary.core.deployments.status.full_networks import missing_subnets, missing_
 from gary.core.deployments.status.group_health import GroupHealth
 from gary.core.deployments.status.memory_waits import RoomOf, awaited_bytes
 from gary.core.deployments.status.zone_risks import zone_risks
+from gary.core.deployments.updates.choose_settings import is_job
 from gary.core.deployments.volumes.data_places import stopped_slots, stored_data, tied_to_data, where
 from gary.core.deployments.volumes.home_nodes import is_stateful
 from gary.core.host.memory_room import MIB
@@ -49,6 +50,7 @@ from gary.model.promotion_hints import promotion_hint
 from gary.model.reasons import ReasonCode
 from gary.model.versions import UPGRADE_THAT_NODE, too_old
 from gary.spec import Mode, Service
+from gary.spec.servers import has_server_settings
 from gary.spec.stops import as_started
 from gary.text.shell_commands import shell_command
 
@@ -188,6 +190,18 @@ def is_completed_and_unassigned(state: State, assignment: SlotAssignment) -> boo
     if status is None or assignment.holder is not None or assignment.held or state.data.has_data(assignment.slot):
         return False
     return state.has_completed(assignment.slot, status.node)
+
+
+def is_exited_server(state: State, assignment: SlotAssignment) -> bool:
+    """Whether the slot has finished like a job, although it is a server."""
+    status, service = state.exits.last.get(assignment.slot), state.service(assignment.slot)
+    if status is None or service is None or state.spec is None or is_job(state.spec, service):
+        return False
+    holder = assignment.holder
+    has_exited = is_completed_and_unassigned(state, assignment) or (
+        holder is not None and state.exits.status_of(holder) == status and state.has_completed(holder.slot, holder.node)
+    )
+    return has_exited and has_server_settings(service)
 
 
 def _published_on(state: State, view: ClusterView, node: NodeId) -> list[Service]:
@@ -380,9 +394,11 @@ def start_advice(state: State, slot: Slot) -> str:
 
 def _of_replica(state: State, view: ClusterView, assignment: SlotAssignment) -> Iterator[Problem]:
     slot, holder = assignment.slot, assignment.holder
-    if is_completed_and_unassigned(state, assignment):
+    if is_exited_server(state, assignment):
+        yield _of_exited_server(state, slot, holder.node if holder else "")
+    elif is_completed_and_unassigned(state, assignment):
         return
-    if holder is None:
+    elif holder is None:
         # If the replica waits for a host that is down, that host is the cause, and is named once for all its replicas.
         awaited = sorted(assignment.places) if assignment.held else assignment.lost
         down = [_not_responding(node, view) for node in awaited if node not in view.alive]
@@ -393,14 +409,22 @@ def _of_replica(state: State, view: ClusterView, assignment: SlotAssignment) -> 
         logs = shell_command("gary logs {}/{}", state.name, slot)
         restart = shell_command("gary restart {}/{}", state.name, service_of(slot))
         fix = f"wait, and follow it with '{logs}'; only if it makes no progress, run '{restart}'"
-        yield Problem(holder.node, ProblemCode.REPLICA_NOT_HEALTHY, cause, fix)
+        yield Problem(holder.node, ProblemCode.REPLICA_NOT_HEALTHY, cause, fix, item=slot)
     elif holder.state is PromiseState.FAILING and holder.reason_code is ReasonCode.STOPPED_BY_HAND:
-        yield Problem(
-            holder.node, ProblemCode.REPLICA_FAILING, f"{slot} was stopped by hand", start_advice(state, slot)
-        )
+        cause = f"{slot} was stopped by hand"
+        yield Problem(holder.node, ProblemCode.REPLICA_FAILING, cause, start_advice(state, slot), item=slot)
     elif holder.state is PromiseState.FAILING and not _has_finding(state, holder):
         cause = f"{service_of(slot)} is failing" + (f": {holder.reason}" if holder.reason else "")
         yield Problem(holder.node, ProblemCode.REPLICA_FAILING, cause, _see_status(state), item=slot)
+
+
+def _of_exited_server(state: State, slot: Slot, node: NodeId) -> Problem:
+    name = f"{state.name}/{service_of(slot)}"
+    fix = (
+        f"run '{shell_command('gary restart {}', name)}', and consider 'restart: always'; to leave it off, run "
+        f"'{shell_command('gary stop {}', name)}'; if it should finish, set 'mode: replicated-job' under 'deploy'"
+    )
+    return Problem(node, ProblemCode.SERVER_EXITED, f"the server {slot} has exited with code 0", fix, item=slot)
 
 
 def _of_crash_loops(state: State, assignments: Iterable[SlotAssignment]) -> Iterator[Problem]:

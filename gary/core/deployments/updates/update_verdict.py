@@ -21,6 +21,7 @@ from gary.core.deployments.updates.update_records import UpdateStage, UpdateStat
 from gary.model.identity import Generation, Slot, service_of, slot_order
 from gary.model.reasons import ReasonCode, exited
 from gary.spec import FailureAction, Mode, Service
+from gary.spec.servers import has_server_settings
 
 FIRST_WATCH_S = 5.0
 """Without ``monitor``, a new version is watched for this long until one replica has passed."""
@@ -101,7 +102,7 @@ def update_status_for(state: State, promise: Promise, *, has_crashed: bool) -> U
     if last is not None and last.stage is not UpdateStage.OVER:
         is_server = last.is_server
     else:  # A program that is retried until it finishes also runs most of the time.
-        listens = bool(service.ports or service.healthcheck) and promise.reason_code is not ReasonCode.COMPLETED
+        listens = has_server_settings(service) and promise.reason_code is not ReasonCode.COMPLETED
         is_server = listens or (serves(promise) and not has_crashed)
     status = UpdateStatus(
         promise.node, slot, effective, promise.generation, before, UpdateStage.OPEN, is_server=is_server
