@@ -34,6 +34,10 @@ class ProblemCode(StrEnum):
     """A floating address has no active node yet, but a host is about to take it."""
     ADDRESS_MISSING = "address_missing"
     """A replica publishes a port on an [address that its host has lost](placement.md#services-that-need-one-host)."""
+    SECRET_NOT_APPLIED = "secret_not_applied"
+    """The application keeps the old value of an [external secret](../operating/secrets.md#external-secrets), because a
+    deploy with the new one would be refused.
+    """
     PATH_EMPTY = "path_empty"
     """A replica reads a directory that is [empty on its host](data.md#absolute-paths), while another host has files."""
     LOOPBACK_PORT_MOVED = "loopback_port_moved"

@@ -471,8 +471,9 @@ PURGE_HOST: Operation[common.Empty] = Operation(
 SCALE: Operation[deploy.DeployReply] = Operation(
     "scale", {_DEPLOY: "deploy.scale:scale"}, f"{_POST}/scale", Field("services", replica_counts)
 )
+_RECREATE = Field("recreate", flag, False)
 RESTART: Operation[deploy.DeployReply] = Operation(
-    "restart", {_DEPLOY: "deploy.restart:restart"}, f"{_POST}/restart", _ANY_SERVICE, Field("recreate", flag, False)
+    "restart", {_DEPLOY: "deploy.restart:restart"}, f"{_POST}/restart", _ANY_SERVICE, _RECREATE, _NEW_DATA
 )
 STOP: Operation[deploy.DeployReply] = Operation(
     "stop", {_DEPLOY: "deploy.stops:stop_or_start"}, f"{_POST}/stop", _SERVICES
@@ -698,7 +699,12 @@ SNAPSHOTS: Operation[replication.SnapshotsReply] = Operation(
     "snapshots", {_VIEW: "replication.snapshots:snapshots"}, f"{_GET}/snapshots", _SLOT
 )
 RESTORE_SNAPSHOT: Operation[replication.RestoreSnapshotReply] = Operation(
-    "restore_snapshot", {_ADMIN: "replication.snapshots:restore"}, f"{_POST}/snapshots/restore", *_SNAPSHOT, _SECRETS
+    "restore_snapshot",
+    {_ADMIN: "replication.snapshots:restore"},
+    f"{_POST}/snapshots/restore",
+    *_SNAPSHOT,
+    _SECRETS,
+    _NEW_DATA,
 )
 REMOVE_SNAPSHOT: Operation[replication.RemoveSnapshotReply] = Operation(
     "remove_snapshot", {_ADMIN: "replication.snapshots:remove"}, f"{_POST}/snapshots/remove", *_SNAPSHOT
@@ -778,7 +784,7 @@ READ_BACKUP: Operation[backups.ReadBackupReply, backups.JobStep] = Operation(
     *_CHOICE,
     traits=_READS,
 )
-_RESTORE = (_SPEC, Field("content", text(64), None), _SECRETS, _REPLACE, _DRY_RUN, _CREDENTIAL)
+_RESTORE = (_SPEC, Field("content", text(64), None), _SECRETS, _REPLACE, _NEW_DATA, _DRY_RUN, _CREDENTIAL)
 RESTORE: Operation[deploy.DeployReply, backups.JobStep] = Operation(
     "restore",
     {_ADMIN | _CLUSTER_ADMIN: "backups.backups:Repositories.restore"},

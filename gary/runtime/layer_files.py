@@ -1,35 +1,20 @@
-"""Summarize the files that a container has written outside its mounts, and find databases among them. No IO.
-
-A database is recognized by a file that only it writes, so the name of its image does not matter.
-"""
+"""Summarize the files that a container has written outside its mounts, and find databases among them. No IO."""
 
 from __future__ import annotations
 
 import posixpath
-import re
 from collections.abc import Collection, Iterable
 from typing import Final
 
 from gary.runtime.base import Database
 from gary.runtime.linux.writable_layer import is_temporary
 from gary.runtime.other_containers import LayerFiles
+from gary.spec.database_signs import databases_among
 from gary.spec.host_data import is_within
 
 PATHS_MAX: Final = 8
-"""The most paths, and the most databases, in a summary."""
+"""The most paths in a summary."""
 _PATH_CHARACTERS_MAX: Final = 200
-_DATABASES: Final = {
-    "Redis": r"dump\.rdb|appendonly\.aof|appendonlydir/[^/]+",
-    "PostgreSQL": r"global/pg_control",
-    "MySQL": r"ibdata1|aria_log_control",
-    "MongoDB": r"WiredTiger\.wt",
-    "Mosquitto": r"mosquitto\.db",
-    "etcd": r"member/snap/db",
-    "InfluxDB": r"influxd\.bolt",
-    "SQL Server": r"data/master\.mdf",
-    "CouchDB": r"_dbs\.couch",
-}
-"""The paths by which each program is known, from the directory with its data."""
 _ENGINE_PATHS: Final = ("/dev", "/proc", "/sys", "/sbin/docker-init", "/usr/sbin/docker-init")
 
 
@@ -43,13 +28,8 @@ def layer_files(changed: Collection[str], targets: Iterable[str]) -> LayerFiles:
     leaves = (path for path in changed if path not in parents)
     outside = sorted(path for path in leaves if not any(is_within(path, target) for target in mounted))
     files = [path for path in outside if not is_temporary(path)]
-    databases = {
-        Database(program, _shortened(found[1] or "/")): None
-        for program, known in _DATABASES.items()
-        for found in map(re.compile(f"(.*?)/(?:{known})").fullmatch, outside)
-        if found
-    }
-    return LayerFiles(len(files), tuple(map(_shortened, _covering(files))), tuple(databases)[:PATHS_MAX])
+    databases = (Database(program, _shortened(directory)) for program, directory in databases_among(outside))
+    return LayerFiles(len(files), tuple(map(_shortened, _covering(files))), tuple(databases))
 
 
 def _covering(files: Collection[str]) -> list[str]:

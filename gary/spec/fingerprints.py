@@ -75,7 +75,7 @@ def _as_mounted(service: Service) -> Service:
     mounts = (
         replace(item, beside="", source="/", payload=named(item.payload))
         if item.read_only and item.payload
-        else replace(item, beside="", payload=None, imprint="")
+        else replace(item, beside="", payload=None, imprint="", database_files=())
         for item in map(_with_edit_as_list, service.mounts)
     )
     files = (replace(item, origin="", payload=None if item.version else named(item.payload)) for item in service.files)

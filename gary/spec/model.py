@@ -126,6 +126,7 @@ class Mount:
       directory, is named ``.``. The others are named ``a``, ``a/b``, parents first. For a writable mount, this is the
       initial contents on the replica's home node.
     - ``imprint``: the content hash of the user's copy of a writable path.
+    - ``database_files``: for each database in that copy, the relative path of a file by which it is known.
     - ``modes``: a hash of the names and modes in that copy, which its content hash leaves out. Empty if unknown.
     - ``replaces``: the content hashes of earlier versions of a writable path, which this version replaces.
     - ``in_place``: the content hash of this version, if a host had it before the deploy. A rollback then keeps it.
@@ -148,6 +149,7 @@ class Mount:
     beside: str = ""
     payload: Payload | None = None
     imprint: str = field(default="", repr=False)
+    database_files: tuple[str, ...] = field(default=(), repr=False)
     modes: str = field(default="", repr=False)
     replaces: tuple[str, ...] = field(default=(), repr=False)
     in_place: str = field(default="", repr=False)
@@ -161,7 +163,8 @@ class Mount:
 
     def of_the_host(self) -> Mount:
         """Return this mount as a plain host mount, without its relative path, uploaded files and content hashes."""
-        return replace(self, beside="", payload=None, imprint="", modes="", replaces=(), in_place="", original_at="")
+        plain = replace(self, beside="", payload=None, imprint="", database_files=())
+        return replace(plain, modes="", replaces=(), in_place="", original_at="")
 
     @property
     def is_external(self) -> bool:

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 
 Name = Annotated[str, typer.Argument(metavar="SECRET", help="Name of the secret.")]
 _SET_EXAMPLE = "gary secret set db_password < password.txt"
+_NOT_CHECKED = "its applications may still have the old value: 'gary secret ls' marks those, and 'gary status' says why"
 
 
 class _User(TypedDict):
@@ -41,8 +42,11 @@ class _Secret(TypedDict):
 def set_value(context: typer.Context, name: Name, as_json: AsJson = False) -> None:
     """Create or update a secret from standard input.
 
-    To use it, list it under 'secrets' or 'configs' in a Compose file with 'external: true'. Changing the value replaces
-    the containers that use it, one at a time. Run 'gary grant secret.NAME KEY' to let another user read and change it.
+    To use it, list it under 'secrets' or 'configs' in a Compose file with 'external: true'. After a change, Gary
+    replaces the containers that use it, unless it would refuse that deploy; 'gary status APP' then says why. This
+    command does not wait for that.
+
+    Run 'gary grant secret.NAME KEY' to let another user read and change it.
     """
     from gary.spec import external, to_json
 
@@ -70,7 +74,7 @@ def set_value(context: typer.Context, name: Name, as_json: AsJson = False) -> No
     elif is_new:
         print_stdout(f"created secret {name}")
     elif is_changed:
-        print_stdout(f"updated secret {name}; the containers that use it are replaced one at a time")
+        print_stdout(f"updated secret {name}", _NOT_CHECKED)
     else:
         print_stdout(f"secret {name} already has this value")
 

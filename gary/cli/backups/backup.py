@@ -130,6 +130,9 @@ def restore(
     replace: Annotated[
         bool, typer.Option("--replace", help="Restore even if the deployed application has entirely other services.")
     ] = False,
+    new_data: Annotated[
+        bool, typer.Option("--new-data", help="Replace containers even if they have a database outside their mounts.")
+    ] = False,
     timeout_s: Annotated[
         float,
         typer.Option(
@@ -157,11 +160,13 @@ def restore(
     from gary.cli.backups.backup_steps import (
         as_duplicate,
         begin_restore,
+        check_databases_stay,
         finish_restore,
         repository_arguments,
         result_of,
     )
     from gary.spec import from_stored_json
+    from gary.spec.external import SecretChoice
     from gary.spec.limits import NAME, NAME_RULE
 
     choices = restored_secrets.parse_choices(use_secret or ())
@@ -179,6 +184,7 @@ def restore(
             snapshot,
             wait_s,
             choices,
+            new_data=new_data,
             is_dry_run=dry_run,
             asks=not yes,
             as_json=as_json,
@@ -195,23 +201,27 @@ def restore(
     arguments = {**repository_arguments(repository, secret_file), "id": id}
     items = agent.use_backups(ops.READ_BACKUP, name, arguments)
     found = result_of(items, lambda item: item if "spec" in item else None, is_quiet=as_json)
-    found["released"] = [] if new_name else found["released"]
+    if new_name:
+        found["released"], found["databases"] = [], []
     lines, notes, spec = plan_lines(found), list[str](), from_stored_json(found["spec"])
     changed = [] if new_name else restored_secrets.changed_secrets(agent, spec, choices)
     if new_name:
-        (found, notes), name = as_duplicate(agent, found, new_name), new_name
+        (found, notes), name = as_duplicate(agent, found, new_name, new_data=new_data), new_name
         notes += restored_secrets.duplicate_notes(agent, spec, new_name)
         found["left_out"] += notes
     shown = {key: value for key, value in found.items() if key not in ("spec", "content")}
     shown["changed_secrets"] = changed
     if not dry_run:
         restored_secrets.check_chosen(name, changed)
+    if found["databases"] and not new_data:
+        assumed = {secret["name"]: secret["use"] or SecretChoice.PRESENT for secret in changed}
+        check_databases_stay(agent, found, assumed, replaces=replace)
     if not as_json:
         print_stdout(*lines, *notes, *restored_secrets.secret_lines(changed))
     if not dry_run:
         if found["exists"] and not (yes or as_json):
             confirm(f"Stop {name}, set its data aside, and go back to this backup?")
-        answer = begin_restore(agent, found, choices, replaces=replace, is_quiet=as_json)
+        answer = begin_restore(agent, found, choices, replaces=replace, new_data=new_data, is_quiet=as_json)
         shown["generation"] = answer["generation"]
         try:
             finished = None if detach else finish_restore(agent, found, answer, timeout_s, as_json=as_json)

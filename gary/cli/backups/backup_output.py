@@ -80,6 +80,7 @@ def plan_lines(plan: RestorePlan) -> list[str]:
         *_part_lines(plan),
         *left_out_lines(plan),
         *(f"{slot} gets another host, because its own is down" for slot in plan["released"]),
+        *(f"{name} is not set aside; it is deleted if its container is replaced" for name in plan["databases"]),
         *([f"warning: the repository is damaged; test this backup first: {drill}"] if plan["damage"] else []),
     ]
 

@@ -72,7 +72,9 @@ def _step_in(item: StreamItem) -> str | None:
     return item.get("progress")
 
 
-def as_duplicate(agent: Client, found: ReadBackupReply, name: str) -> tuple[ReadBackupReply, list[str]]:
+def as_duplicate(
+    agent: Client, found: ReadBackupReply, name: str, *, new_data: bool
+) -> tuple[ReadBackupReply, list[str]]:
     """Return ``found`` as a backup of the application ``name``, and notes. Raises ``CommandError``."""
     from gary.core.commands.backups.duplicates import duplicate
 
@@ -88,19 +90,30 @@ def as_duplicate(agent: Client, found: ReadBackupReply, name: str) -> tuple[Read
         raise CommandError(ErrorCode.REFUSED, message, hint)
     (spec, notes), exists = duplicate(from_stored_json(found["spec"]), name), status is not None
     trial = {"spec": to_json(spec), "content": found["content"] or None, "replace": True, "dry_run": True}
-    list(agent.use_backups(ops.RESTORE, name, trial))  # The agent refuses a name that is in other use.
+    # The agent refuses a name that is in other use.
+    list(agent.use_backups(ops.RESTORE, name, {**trial, "new_data": new_data}))
     return {**found, "name": name, "exists": exists, "pauses_schedule": False, "spec": to_json(spec)}, notes
 
 
+def check_databases_stay(agent: Client, found: ReadBackupReply, secrets: Mapping[str, str], *, replaces: bool) -> None:
+    """Raise the agent's refusal of a restore that would delete a database with its container. Nothing is changed."""
+    trial = {"spec": found["spec"], "content": found["content"] or None, "secrets": secrets, "replace": replaces}
+    try:
+        list(agent.use_backups(ops.RESTORE, found["name"], {**trial, "dry_run": True}))
+    except CommandError as error:
+        if error.code is not ErrorCode.NOT_FOUND:  # The restore first creates a missing secret, and is checked then.
+            raise
+
+
 def begin_restore(
-    agent: Client, found: ReadBackupReply, secrets: Mapping[str, str], *, replaces: bool, is_quiet: bool
+    agent: Client, found: ReadBackupReply, secrets: Mapping[str, str], *, replaces: bool, new_data: bool, is_quiet: bool
 ) -> DeployReply:
     """Create the external secrets that the cluster lacks, and deploy the spec of a backup. Return the response."""
     name = found["name"]
     create_missing(agent, from_stored_json(found["spec"]))
     arguments = {"spec": found["spec"], "content": found["content"] or None, "secrets": secrets, "replace": replaces}
     with explain_ctrl_c(INTERRUPTED_CHANGE, name):
-        items = agent.use_backups(ops.RESTORE, name, arguments)
+        items = agent.use_backups(ops.RESTORE, name, {**arguments, "new_data": new_data})
         answer = result_of(items, lambda item: item if "generation" in item else None, is_quiet=is_quiet)
     print_warnings(answer["warnings"])
     return answer

@@ -20,6 +20,9 @@ def restart(
         bool,
         typer.Option("--recreate", help="Replace the containers. Their logs and files outside the mounts are deleted."),
     ] = False,
+    new_data: Annotated[
+        bool, typer.Option("--new-data", help="Replace containers even if they have a database outside their mounts.")
+    ] = False,
     detach: Detach = False,
     timeout_s: Timeout = WAIT_TIMEOUT_S,
     as_json: AsJson = False,
@@ -38,7 +41,7 @@ def restart(
             hint=f"to restart all replicas of the service, one at a time, run: {command}",
         )
     answer = change_services(
-        agent, ops.RESTART, app, f"restarting {target}", as_json, service=service, recreate=recreate
+        agent, ops.RESTART, app, f"restarting {target}", as_json, service=service, recreate=recreate, new_data=new_data
     )
     if not detach:
         wait_and_report(agent, answer, timeout_s, as_json, "")

@@ -72,12 +72,15 @@ def restore_snapshot(
     wait_s: float | None,
     secrets: Mapping[str, str],
     *,
+    new_data: bool,
     is_dry_run: bool,
     asks: bool,
     as_json: bool,
 ) -> None:
     """Take ``slot`` back to the snapshot ``id``. Without ``wait_s``, return once that has begun."""
-    state = agent.call(ops.RESTORE_SNAPSHOT, app=app, slot=slot, id=id, secrets=secrets, dry_run=True)
+    state = agent.call(
+        ops.RESTORE_SNAPSHOT, app=app, slot=slot, id=id, secrets=secrets, new_data=new_data, dry_run=True
+    )
     what = f"{slots_of(state)} of {app}"
     if not as_json:
         print_stdout(f"{what}: {snapshot_phrase(state['snapshot'])}")
@@ -88,7 +91,7 @@ def restore_snapshot(
         return
     if asks and not as_json:
         confirm(f"Stop {what}, keep its present state as a snapshot, and go back to this one?")
-    begun = agent.call(ops.RESTORE_SNAPSHOT, app=app, slot=slot, id=id, secrets=secrets)
+    begun = agent.call(ops.RESTORE_SNAPSHOT, app=app, slot=slot, id=id, secrets=secrets, new_data=new_data)
     if wait_s is None:
         follow = shell_command("gary status {} --watch", app)
         print_result(begun, f"the restore has begun; to follow it: {follow}", as_json=as_json)

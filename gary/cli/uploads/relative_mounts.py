@@ -14,8 +14,10 @@ from gary.cli.terminal import progress_message
 from gary.cli.uploads.payload_spool import PayloadSpool
 from gary.cli.uploads.tar_archives import CannotUpload, Tree, empty_tree, packed, survey
 from gary.spec import Mount, MountType, Payload, Service, Spec
+from gary.spec.database_signs import databases_among
 from gary.spec.files import shown_path
 from gary.spec.host_data import UNKNOWN, has_initial_contents, is_within
+from gary.spec.limits import WORD_MAX
 from gary.spec.path_index import PathIndex
 from gary.spec.upload_modes import hash_modes
 from gary.uploads.content_hashes import BYTECODE_CACHE, LISTED_FILES_MAX, file_digests, file_modes, hash_of, portable
@@ -31,9 +33,10 @@ class OwnCopy:
     imprint: str
     files: Mapping[str, str] | None = None
     modes: str = ""
+    database_files: tuple[str, ...] = ()
 
     def describe(self, mount: Mount) -> Mount:
-        return replace(mount, imprint=self.imprint, modes=self.modes)
+        return replace(mount, imprint=self.imprint, modes=self.modes, database_files=self.database_files)
 
 
 class RelativeMounts:
@@ -113,7 +116,9 @@ class RelativeMounts:
         except OSError:
             return OwnCopy(source, "" if _is_missing(source) else UNKNOWN)
         files = portable(first, modes)
-        return OwnCopy(source, imprint, files if len(first) <= LISTED_FILES_MAX else None, hash_modes(files))
+        found = databases_among(f"/{name}" for name in modes if name.isprintable() and len(name) < WORD_MAX)
+        listing = files if len(first) <= LISTED_FILES_MAX else None
+        return OwnCopy(source, imprint, listing, hash_modes(files), tuple(path[1:] for path in found.values()))
 
     def _scan_mount(self, service: Service, mount: Mount) -> Mount:
         if not mount.beside:

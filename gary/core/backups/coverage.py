@@ -5,6 +5,7 @@ from __future__ import annotations
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.volumes.data_mounts import data_mounts, omitted_mounts
 from gary.core.deployments.volumes.data_places import stopped_slots, stored_data, where
+from gary.core.deployments.volumes.layer_data import listed_databases
 from gary.model.identity import NodeId, Slot, index_of, service_of, slot_order
 from gary.spec import BackupMethod, Mode, RuntimeName, sources
 from gary.spec.stops import as_started
@@ -28,7 +29,7 @@ def unsaved_services(state: State) -> list[str]:
 
 
 def left_out(state: State) -> tuple[str, ...]:
-    """Return a sentence about each writable mount, leftover data and image that a backup does not contain."""
+    """Return a sentence about each writable mount, database, leftover data and image that a backup does not contain."""
     replicated = [name for name, service in state.services.items() if service.mode is Mode.REPLICATED]
     omitted = omitted_mounts(state, (f"{name}/1" for name in replicated))
     lines = [f"{mount.name} of {service_of(mount.slot)}: {mount.reason}" for mount in omitted]
@@ -37,6 +38,9 @@ def left_out(state: State) -> tuple[str, ...]:
             lines += [f"{source} of {name}: the service is global" for source in sources(service)]
         if service.pin is None and service.runtime is RuntimeName.DOCKER:
             lines.append(f"the image {service.image} of {name}: it is not pinned, so each host must find it by name")
+    dumped = {name for name in replicated if state.services[name].backup.has_dump} - state.stopped_services
+    databases = listed_databases(state).items()
+    lines += [f"{name}: it is in no volume" for name, slot in databases if service_of(slot) not in dumped]
     saved = stopped_slots_with_data(state)
     lines += [
         f"the data of {slot}: it is scaled down or removed"

@@ -87,7 +87,8 @@ def prepare_run(
 def prepare_restore(router: Router, name: str, arguments: Mapping[str, Any]) -> Mapping[str, Any]:
     """Return the ``arguments`` with a complete spec."""
     with listing_missing_grants(router, name, arguments):
-        spec, _, _ = with_networks(router, with_secrets(router, arguments["spec"]), is_planned=False)
+        is_planned = bool(arguments.get("dry_run"))
+        spec, _, _ = with_networks(router, with_secrets(router, arguments["spec"]), is_planned=is_planned)
     return {**arguments, "spec": spec}
 
 

@@ -63,11 +63,15 @@ class BackupsReply(TypedDict):
 
 
 class RestorePlan(BackupRow, BackupContents):
-    """``exists``: the application is deployed. ``released``: the slots that get another host."""
+    """``exists``: the application is deployed. ``released``: the slots that get another host.
+
+    ``databases``: those that its containers have outside their mounts now, and that a restore cannot set aside.
+    """
 
     exists: bool
     pauses_schedule: bool
     released: list[str]
+    databases: list[str]
     missing_applications: list[str]
     damage: str
 

@@ -91,6 +91,7 @@ _MOUNT_KEYS = Record(
         "labels": pairs(NON_EMPTY, LONG),
         "beside": WORD,
         "imprint": WORD,
+        "database_files": list_of(WORD),
         "modes": WORD,
         "replaces": list_of(WORD),
         "in_place": WORD,

@@ -189,6 +189,8 @@ def test_a_value_that_cannot_open_the_backups_is_not_applied_and_holds_back_no_o
     spec = state_of(cluster).spec
     assert (spec.backup.secret.payload.data, spec.services[0].files[0].payload.data) == (SECRET.encode(), b"second")
     assert any("invalid backup secret" in message for message in events(cluster))
+    (problem,) = cluster.answer(cluster.hosts[0], "status", {"app": "shop"})["problems"]
+    assert "old value of secret backup: invalid backup secret" in problem["cause"]
 
 
 @pytest.mark.soak

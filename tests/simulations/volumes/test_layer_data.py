@@ -7,10 +7,15 @@ from dataclasses import replace
 
 import pytest
 
-from gary.spec import Mount, MountType, Partition, Payload, Service, Spec, to_json
+from gary.model.errors import CommandError
+from gary.spec import Dependency, Network, Partition, Service, Spec, to_json
 from gary.spec.caches import as_cache
-from tests.simulations.access.test_external_secrets import FILE, put
-from tests.simulations.replicated import VOLUME
+from gary.spec.host_data import EMPTY
+from tests.simulations.access.test_external_secrets import FILE, NAME, put
+from tests.simulations.backups import test_backups as backups
+from tests.simulations.networks import test_missing_networks as missing_networks
+from tests.simulations.networks.test_renumbering import ROUTES_READ_S, A, B, cluster_with, routes_except
+from tests.simulations.replicated import VOLUME, Replicated, database
 from tests.simulations.simulated_cli import run_gary
 from tests.simulations.support import cluster_of, growth, is_whole, settled
 
@@ -125,13 +130,137 @@ def test_no_command_replaces_the_container_unless_it_is_asked_to():
     assert it.deploy(as_cache(REDIS), web).error is None
 
 
-def test_a_deploy_may_replace_the_container_if_it_uploads_the_data():
+def gary(cluster, host, *arguments):
+    """Return the text of the command's error, or else its output."""
+    said = io.StringIO()
+    try:
+        return run_gary(cluster, host, *arguments, errors=said)[1] + said.getvalue()
+    except CommandError as error:
+        return f"{error.message}; {error.hint}"
+
+
+def deploy_with(it, project, directory, file, *flags):
+    (project / directory / file).parent.mkdir(parents=True, exist_ok=True)
+    (project / directory / file).write_text("keys")
+    (project / "compose.yaml").write_text(
+        f"name: shop\nservices: {{db: {{image: redis, volumes: ['./{directory}:/data']}}}}"
+    )
+    said = gary(it.cluster, it.other, "deploy", str(project / "compose.yaml"), "--detach", *flags)
+    it.cluster.run(20.0)
+    return said
+
+
+def test_a_deploy_may_replace_the_container_only_if_it_uploads_the_files_of_the_database(tmp_path):
     it = Site()
     assert "is no volume" in str(it.deploy(replace(REDIS, mounts=(VOLUME,), partition=Partition.HOLD)).error)
-    copy = Mount(MountType.BIND, "/p/db-data", "/data", beside="db-data", imprint="tree:1", payload=Payload.of(b"tar"))
-    assert it.deploy(replace(REDIS, mounts=(copy,), partition=Partition.HOLD)).error is None
+    for file in ("README.md", "old/dump.rdb", "ibdata1"):
+        assert "./data has no files of Redis" in deploy_with(it, tmp_path, "data", file)
+    assert it.is_kept()
+    deploy_with(it, tmp_path, "data", "dump.rdb")
+    assert not it.is_kept()
+    assert "is no volume" not in deploy_with(it, tmp_path, "data", "dump.rdb")
+
+
+@pytest.mark.parametrize("imprint", ["tree:older", EMPTY])
+def test_an_upload_does_not_count_if_the_host_would_use_its_own_directory(tmp_path, imprint):
+    it = Site()
+    it.home.files.own[str(tmp_path / "data")] = imprint
+    assert f"{it.home.name} already has ./data" in deploy_with(it, tmp_path, "data", "dump.rdb")
+    assert it.is_kept()
+    deploy_with(it, tmp_path, "data", "dump.rdb", "--new-data")
+    assert not it.is_kept()
+
+
+def test_a_directory_from_before_a_rollback_does_not_replace_newer_keys(tmp_path):
+    it = Site()
+    deploy_with(it, tmp_path, "db-data", "dump.rdb")
+    it.answer("rollback")
     it.cluster.run(20.0)
-    assert it.deploy(replace(REDIS, mounts=(copy,), partition=Partition.HOLD, environment=EDIT)).error is None
+    ((it.home, it.id),) = it.containers()
+    said = deploy_with(it, tmp_path, "db-data", "dump.rdb")
+    assert ("in ./db-data is older" in said, "'./db-data-2:/data'" in said) == (True, True), said
+    assert "./db-data is older" in str(it.ask("rollback", generation=2).error)
+    assert it.is_kept()
+    deploy_with(it, tmp_path, "db-data-2", "dump.rdb")
+    assert not it.is_kept()
+
+
+def test_a_restart_recreates_the_container_only_with_new_data():
+    it = Site()
+    assert "add --new-data" in gary(it.cluster, it.other, "restart", "shop", "--recreate")
+    assert it.is_kept()
+    gary(it.cluster, it.other, "restart", "shop", "--recreate", "--new-data")
+    assert not it.is_kept()
+
+
+def ids(cluster, slot="cache/1"):
+    return [c.id for host in cluster.hosts for c in host.engine.present(cluster.clock.now) if c.labels.slot == slot]
+
+
+@pytest.mark.parametrize(
+    ("settings", "is_replaced"),
+    [({}, False), ({"environment": EDIT}, True), ({"depends_on": (Dependency("db"),)}, True)],
+    ids=["untouched", "edited", "dependent"],
+)
+def test_a_backup_names_the_database_and_a_restore_does_not_delete_it_unasked(settings, is_replaced):
+    cache = Service("cache", image="redis")
+    it = backups.Site(backups.shop(backups.DB, replace(cache, **settings)), hosts=1)
+    cluster, host = it.cluster, it.member
+    assert "Redis in /data of cache/1: it is in no volume" in it.backup()["left_out"]
+    if "environment" in settings:
+        assert cluster.deploy(host, backups.shop(backups.DB, cache), new_data=True).error is None
+        cluster.run(20.0)
+    before, generation = ids(cluster), it.state.effective
+    for flag in ("--dry-run", "--yes"):
+        assert ("add --new-data" in gary(cluster, host, "restore", "shop", flag)) == is_replaced
+    assert (ids(cluster), it.state.effective == generation) == (before, is_replaced)
+    if is_replaced:
+        with pytest.raises(CommandError, match="would be deleted with its container"):
+            it.restore()
+        said = gary(cluster, host, "restore", "shop", "--yes", "--new-data")
+        assert ("Redis in /data of cache/1 is not set aside" in said, ids(cluster) != before) == (True, True), said
+
+
+def test_the_restore_of_a_snapshot_does_not_delete_a_database_beside_the_volume_unasked():
+    it = Replicated()
+    cluster, home = it.cluster, it.deploy(database())
+    home.projects.changed[ids(cluster, "web/1")[0]] = ["/db/ibdata1"]
+    cluster.run(20.0)
+    snapshot = cluster.answer(home, "snapshots", {"app": "shop", "slot": "web/1"})["snapshots"][0]["id"]
+    restore = ("restore", "shop/web", "--snapshot", snapshot, "--dry-run")
+    assert "add --new-data" in gary(cluster, home, *restore)
+    assert "web/1 of shop: " in gary(cluster, home, *restore, "--new-data")
+
+
+def test_a_network_keeps_its_range_while_a_container_in_it_has_a_database():
+    cluster = settled(cluster_with([A]), Spec("shop", (REDIS,)))
+    before, cluster.hosts[0].private_network.routes = ids(cluster, "db/1"), routes_except([B])
+    cluster.run(ROUTES_READ_S + 20.0)
+    assert (ids(cluster, "db/1"), is_whole(cluster, cluster.hosts[0])) == (before, True)
+
+
+@pytest.mark.parametrize("change", ["subnet", "owner"])
+def test_a_deploy_does_not_replace_the_container_by_changing_its_network(change):
+    web, db = Service("web", image="img", networks=("back",)), replace(REDIS, networks=("back",))
+    db = db if change == "subnet" else replace(REDIS, network_mode="none", network_of="web")
+    spec = Spec("shop", (db, web), networks=(Network("back"),))
+    cluster = settled(cluster_of(1, 1, has_private_networks=True), spec)
+    (host,), before = cluster.hosts, ids(cluster, "db/1")
+    changed = replace(spec, services=(db, replace(web, environment=EDIT)))
+    changed = replace(spec, networks=(Network("back", subnet="172.29.0.0/16"),)) if change == "subnet" else changed
+    assert "would be deleted with its container" in str(cluster.deploy(host, changed).error)
+    assert cluster.deploy(host, changed, new_data=True).error is None
+    cluster.run(30.0)
+    assert (ids(cluster, "db/1") != before, is_whole(cluster, host)) == (True, True)
+
+
+def test_a_container_that_needs_another_address_stays_until_the_operator_chooses():
+    cluster = missing_networks.deployed(backups.on(REDIS, "n1"), lacking=(0, 1))
+    host, before = cluster.hosts[1], ids(cluster, "db/1")
+    missing_networks.switch(cluster, is_on=True)
+    (problem,) = cluster.answer(host, "status", {"app": "shop"})["problems"]
+    assert (ids(cluster, "db/1"), problem["code"]) == (before, "no_network")
+    assert "gary restart shop/db --recreate --new-data" in problem["fix"]
 
 
 def test_a_service_with_a_volume_is_not_moved_without_the_database_beside_it():
@@ -167,7 +296,17 @@ def test_a_new_value_of_a_secret_waits_until_the_database_is_a_cache():
     ((_, it.id),) = it.containers()
     put(it.cluster, b"second")
     it.cluster.run(60.0)
-    assert it.is_kept()
+    status = it.answer("status")
+    (problem,) = status["problems"]
+    assert (it.is_kept(), status["state"], problem["code"]) == (True, "degraded", "secret_not_applied")
+    assert f"secret {NAME}: " in problem["cause"]
+    assert ("Redis in /data" in problem["cause"], "partition: heal" in problem["fix"]) == (True, True)
+    assert "Redis in /data" in gary(it.cluster, it.other, "doctor")
+    it.cluster.restart(it.home)
+    it.cluster.run(30.0)
+    assert growth(it.cluster, 70.0) == []
+    assert it.answer("status")["problems"] == [problem]
+    assert run_gary(it.cluster, it.other, "restart", "shop")[0] == 0
     assert it.deploy(as_cache(with_secret)).error is None
     it.cluster.run(60.0)
-    assert not it.is_kept()
+    assert (it.is_kept(), it.answer("status")["problems"]) == (False, [])

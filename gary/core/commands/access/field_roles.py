@@ -43,7 +43,7 @@ FIELD_ROLES: Final[Mapping[type, Mapping[str, Role]]] = {
     ),
     model.Mount: _roles(
         """type source target read_only size_bytes flags subpath driver options labels beside payload imprint modes
-        replaces in_place original_at""",
+        database_files replaces in_place original_at""",
         admin="external_name",
     ),
     model.Hook: _roles("command user working_dir environment", admin="privileged"),

@@ -43,6 +43,7 @@ from gary.core.deployments.backups.backup_history import backup_of, last_record
 from gary.core.deployments.backups.restores import restore_of
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.jobs.restored_jobs import with_done_jobs
+from gary.core.deployments.volumes.layer_data import listed_databases
 from gary.core.io.backup_requests import Access, ListSnapshots, RestoreContent
 from gary.core.tasks import Cancelled, TaskFailed
 from gary.model.errors import CommandError, ErrorCode
@@ -123,6 +124,7 @@ class Repositories:
             "parts": list(map(describe_part, manifest.parts)),
             "left_out": list(manifest.left_out),
             "released": [] if deployment is None else lost_slots(deployment.state, deployment.view(), spec),
+            "databases": [] if deployment is None else list(listed_databases(deployment.state)),
             "missing_applications": [each for each in others if not command.is_confined and _is_missing(here, each)],
             "damage": "" if record is None else record.check.damage,
             "content": manifest.content,

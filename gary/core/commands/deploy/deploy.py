@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING
 
 from gary.core.commands.access.secrets import with_external_secrets
 from gary.core.commands.command import Command
 from gary.core.commands.deploy import restored_specs
+from gary.core.commands.deploy.database_check import check_containers_stay, with_databases_given_up
 from gary.core.commands.deploy.earlier_specs import with_carried_over
 from gary.core.commands.deploy.generations import create, update
 from gary.core.commands.deploy.given_spec import check_values_included, parse_spec
@@ -26,6 +28,7 @@ from gary.protocol import operations as ops
 from gary.spec import Spec
 from gary.spec.hostnames import stated_hostnames, without_hostnames
 from gary.spec.isolation import is_isolated
+from gary.spec.restarts import MARK_SIZE_BYTES
 
 if TYPE_CHECKING:
     from gary.protocol.replies.deploy import DeployReply
@@ -87,6 +90,10 @@ async def deploy_spec(here: CommandedNode, command: Command, spec: Spec, granted
         whole = with_carried_over(here, State() if deployment is None else deployment.state, spec)
         if deployment is None:
             return whole, await create(here, id, whole, command, seeding, take_over, hostnames)
+        if command.has_flag("new_data"):
+            whole = with_databases_given_up(deployment.state, whole, partial(here.random_hex, MARK_SIZE_BYTES))
+        elif is_restore:
+            check_containers_stay(deployment.state, whole, here.cluster.display_name)
         return whole, await update(here, deployment, whole, command, seeding, hostnames)
 
     if (seeding.exports or seeding.ends_groups) and not command.has_flag("dry_run"):

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from gary.core.commands.command import Command
 from gary.core.commands.deploy import restored_specs
 from gary.core.commands.deploy import warnings as deploy_warnings
+from gary.core.commands.deploy.database_check import check_uploads_arrive
 from gary.core.commands.deploy.earlier_specs import (
     check_name_available,
     with_carried_over,
@@ -173,6 +174,7 @@ async def plan_mounts(
         place_at_existing_volumes(state, spec, search, _hosts(here, id, command), seeding)
     if writable_relative_mounts(spec):
         spec = plan_initial_contents(state, spec, found or PathSearchResult(), _hosts(here, id, command), seeding)
+        check_uploads_arrive(state, spec, found or PathSearchResult(), _hosts(here, id, command), seeding)
         _check_contents_included([mount for mount in edited if mount.beside not in seeding.needless], command)
     if search is not None and found is not None:
         from gary.core.commands.volumes.mounts.existing_data import place_at_existing_directories

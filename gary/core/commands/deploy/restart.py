@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from gary import spec as specs
 from gary.core.commands.command import Command
+from gary.core.commands.deploy.database_check import check_containers_stay
 from gary.core.commands.deploy.earlier_specs import refusing_bad_specs
 from gary.core.commands.deploy.generations import change
 from gary.core.commands.node_interface import CommandedNode
@@ -40,4 +41,6 @@ async def restart(here: CommandedNode, command: Command, deployment: Deployment)
         spec = specs.restarted(state.spec, names, here.random_hex(MARK_SIZE_BYTES), recreates=command["recreate"])
         spec = started(spec, names & state.stopped_services)  # As in Compose.
         specs.encode(spec)
+    if not command.has_flag("new_data"):
+        check_containers_stay(state, spec, here.cluster.display_name)
     return await change(here, deployment, spec, command)

@@ -9,6 +9,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from gary.core.commands.command import Command
+from gary.core.commands.database_refusal import check_slots_have_no_database
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.peers import forward
 from gary.core.commands.preconditions import check_not_expelled
@@ -86,6 +87,8 @@ async def restore(here: CommandedNode, command: Command, deployment: Deployment)
         raise CommandError(ErrorCode.CONFLICT, message, hint)
     source = home if home in hosts else next(iter(hosts))
     _check_secrets(command, deployment, survey, hosts[source])
+    if not command.has_flag("new_data"):
+        check_slots_have_no_database(deployment.state, survey.slots, json.names)
     snapshot: LocatedSnapshot = {**json.snapshot(hosts[source]), "node_name": json.names(source)}
     row: RestorePoint = {"kind": RESTORE, "slots": list(survey.slots), "to": json.names(home), "snapshot": snapshot}
     if command.has_flag("dry_run"):

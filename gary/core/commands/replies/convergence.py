@@ -26,7 +26,7 @@ from gary.model.problem_codes import ProblemCode
 from gary.spec.stops import with_needed
 
 _OF_CRASHES = ProblemCode.CRASH_LOOP, ProblemCode.REPLICA_FAILING, ProblemCode.REPLICA_UNPLACED
-_NEVER_AWAITED = ProblemCode.RUN_OVERDUE, ProblemCode.SERVER_EXITED
+_NEVER_AWAITED = ProblemCode.RUN_OVERDUE, ProblemCode.SERVER_EXITED, ProblemCode.SECRET_NOT_APPLIED
 
 
 def is_converged(state: State, view: ClusterView, excused: Container[Slot] = ()) -> bool:

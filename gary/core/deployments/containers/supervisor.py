@@ -29,6 +29,7 @@ from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.updates.choose_settings import restart_policy
 from gary.core.deployments.updates.slot_updater import is_replacement
 from gary.core.deployments.volumes.data_places import data_on
+from gary.core.deployments.volumes.layer_data import databases_of
 from gary.model.host_faults import HostFault
 from gary.model.identity import DeploymentId, Slot, is_one_off, service_of
 from gary.model.reasons import Reason
@@ -188,7 +189,10 @@ class SlotSupervisor:
         return draining + [c for c in surplus if c.labels.slot not in unwanted and self._updater.stands_by(state, c)]
 
     def _stop_outdated_attachments(self, state: State, wanted: Mapping[Slot, Wanted], containers: Containers) -> None:
-        """Stop containers that have lost their IP address, or use the network of a container that has restarted."""
+        """Stop containers that have lost their IP address, or use the network of a container that has restarted.
+
+        One with a database outside its mounts keeps its old address instead, and ``missing_networks`` reports it.
+        """
         for slot, want in wanted.items():
             attached = [
                 c for c in containers.get(slot, ()) if c.labels.wiring and c.labels.fingerprint == want.fingerprint
@@ -199,7 +203,9 @@ class SlotSupervisor:
                 and not self._restart_states.get(slot, RestartState()).completed
             ):
                 for container in filter(self._operations.attachments(state, slot, want.service).outdates, attached):
-                    self._operations.stop(state, Stop(container))
+                    own = state.promise(self._node.node, slot)
+                    if want.service.network_of or not (own and databases_of(state, own)):
+                        self._operations.stop(state, Stop(container))
 
     def _is_elsewhere(self, state: State, view: ClusterView, slot: Slot) -> bool:
         """Whether ``slot`` is known to be withdrawn from this node, removed from the spec or healthy elsewhere."""

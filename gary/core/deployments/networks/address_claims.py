@@ -43,6 +43,7 @@ from gary.core.deployments.networks.range_set import RangeSet
 from gary.core.deployments.networks.virtual_claims import virtual_claims
 from gary.core.deployments.scheduling.assignment import failover_order
 from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.deployments.volumes.layer_data import has_databases_in
 from gary.model.identity import NodeId, Slot, is_one_off, slot_order
 from gary.spec import Service
 
@@ -110,7 +111,7 @@ def claims(
         taken, present = taken_ranges(ranges, network, occupied), ranges.get(network)
         history, own = histories.get(network, RangeHistory()), _claimed_by(state, network, view.node)
         is_here = present is not None and bool(connected or own)
-        has_conflict = is_here and is_movable(state, network) and is_occupied(ranges[network], taken)
+        has_conflict = is_here and is_occupied(ranges[network], taken) and is_movable(state, network)
         # Only this node knows of a network that only its one-off containers use.
         is_due = present is None and (is_first or (bool(connected) and all(map(is_one_off, connected))))
         range = next_range(state, network, taken, space, RangeHistory()) if is_due else None
@@ -177,8 +178,12 @@ def ingress_network(state: State, view: ClusterView, service: Service) -> str:
 
 
 def is_movable(state: State, network: str) -> bool:
-    """Whether a conflict on one host may renumber the network: it is not shared, and the spec sets no range for it."""
-    return not state.is_network and state.network.allocation.layouts[network].chosen is None
+    """Whether a conflict on one host may renumber the network: it is not shared, and the spec sets no range for it.
+
+    Renumbering replaces its containers, so none of them may have a database outside its mounts.
+    """
+    is_free = not state.is_network and state.network.allocation.layouts[network].chosen is None
+    return is_free and not has_databases_in(state, network)
 
 
 def taken_ranges(ranges: Mapping[str, IPv4Network], network: str, occupied: Collection[IPv4Network]) -> RangeSet:

@@ -22,6 +22,7 @@ from gary.core.deployments.networks.host_networks import addresses_of, attachmen
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.placement import NO_NETWORKS, is_suitable
 from gary.core.deployments.volumes.home_nodes import network_owner
+from gary.core.deployments.volumes.layer_data import has_databases_in
 from gary.core.io.io_requests import IoFailure
 from gary.model.identity import DeploymentId, Slot
 from gary.model.reasons import NONE, Reason, ReasonCode, no_subnet, plain, waiting_for
@@ -202,13 +203,13 @@ def _fits_here_alone(here: MemberNode, service: Service) -> bool:
 def _range_conflict(id: DeploymentId, here: MemberNode, state: State, service: Service, *, may_move: bool) -> str:
     """Return a message if the IP range of one of the service's networks conflicts with this host; otherwise "".
 
-    With ``may_move``, only ranges that cannot be replaced count: those set in the spec, and those of shared networks.
+    With ``may_move``, only ranges that cannot be replaced count; see ``is_movable``.
     """
     shared = here.networks.shared(state)
     for network in networks_of(service):
         if network in shared:
             document, range = shared[network].id, shared[network].state.network.allocation.ranges.get(DEFAULT_NETWORK)
-        elif may_move:
+        elif may_move and not has_databases_in(state, network):
             document, range = id, state.network.allocation.layouts.get(network, Layout()).chosen
         else:
             document, range = id, state.network.allocation.ranges.get(network)

@@ -12,14 +12,16 @@ from dataclasses import dataclass
 from functools import partial
 
 from gary.core.deployments.containers.reconciler import by_slot, promised_container
+from gary.core.deployments.documents.promises import Promise
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.addresses import networks_of
 from gary.core.deployments.networks.attachments import is_attached, network_attachments
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.volumes.data_findings import DataFinding
+from gary.core.deployments.volumes.layer_data import databases_of, describe
 from gary.core.io.io_requests import ReconnectContainer
-from gary.model.identity import DeploymentId
+from gary.model.identity import DeploymentId, service_of
 from gary.model.problem_codes import ProblemCode
 from gary.runtime.base import Container, ContainerState
 from gary.spec import RuntimeName, Service
@@ -34,6 +36,15 @@ class _Attempt:
 
     again_at: float = -math.inf
     error: str = ""
+
+
+def _why_kept(state: State, promise: Promise) -> tuple[str, str]:
+    """Return the cause and the fix for a container that only its database keeps from being replaced."""
+    if not (databases := databases_of(state, promise)):
+        return "", ""
+    recreate = shell_command("gary restart {}/{} --recreate", state.name, service_of(promise.slot))
+    cause = f"{describe(promise.slot, databases[0])}, so its container is not replaced to get its new address"
+    return cause, f"'{recreate}' says how to keep the data; to lose it, run: {recreate} --new-data"
 
 
 class MissingNetworks:
@@ -54,7 +65,11 @@ class MissingNetworks:
             if container is None or container.state is not ContainerState.RUNNING or not networks_of(service):
                 continue
             assert service is not None
-            if not (is_attached(container) and are_on):
+            if promise.databases and network_attachments(self._id, here, state, promise.slot, service).outdates(
+                container
+            ):
+                cause, fix = _why_kept(state, promise)
+            elif not (is_attached(container) and are_on):
                 cause, fix = self._why_unattached(state, service, container, are_on=are_on)
             elif container.networks is not None and len(container.networks) < len(networks_of(service)):
                 attempt = self._attempts[container.id] = before.get(container.id, _Attempt())

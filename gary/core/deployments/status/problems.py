@@ -158,6 +158,7 @@ def problems(
         *(_of_drills(state) if state.drills else ()),
         *_of_jobs(state, view),
         *_of_updates(state),
+        *(_of_secrets(state, view) if state.data_findings else ()),
         *_of_spread(state, assignments, names, relocations),
         *_of_zones(state, view),
     )
@@ -366,7 +367,7 @@ def _of_findings(state: State, view: ClusterView, names: Naming) -> Iterator[Pro
             case ProblemCode.SECOND_INSTANCE_SUSPECTED:
                 title, fix = f"{name} may be running twice on {names(each.node)}", each.fix
             case _:
-                continue  # It is about a certificate, or a later version has found it.
+                continue  # It is about a certificate or a secret, or a later version has found it.
         yield Problem(each.node, each.code, each.cause, each.fix or fix, title, each.slot)
 
 
@@ -377,6 +378,13 @@ def _of_certificates(state: State, view: ClusterView) -> Iterator[Problem]:
         verb = "will soon fail" if each.code == ProblemCode.CERTIFICATE_EXPIRING else "fails"
         title = f"HTTPS {verb} for {domain}" if each.code in CERTIFICATE_CODES else each.cause
         yield Problem("", each.code, each.cause, each.fix, title, domain)
+
+
+def _of_secrets(state: State, view: ClusterView) -> Iterator[Problem]:
+    """Each member checks a new value, so several may report it."""
+    refused = (each for each in state.data_findings if each.code == ProblemCode.SECRET_NOT_APPLIED)
+    for name, each in {each.name: each for each in sorted(refused) if each.node in view.alive}.items():
+        yield Problem("", each.code, each.cause, each.fix, f"{state.name} lacks the new value of secret {name}", name)
 
 
 def _has_finding(state: State, promise: Promise) -> bool:

@@ -17,6 +17,7 @@ class DataFinding:
     A finding about a second instance has the ``name`` of that container, and a ``fix``, which depends on it.
     One about writes outside the mounts has the ``name`` ``CONTAINER_ID:DIRECTORY``.
     One about a domain or its certificate has the domain as its ``name``, and no ``slot``.
+    One about an external secret has that as its ``name``, and no ``slot``.
     Any other ``fix`` replaces the usual one for its code.
     """
 
@@ -43,6 +44,7 @@ class DataFinding:
             ProblemCode.WRITES_OUTSIDE_MOUNTS,
             ProblemCode.DATA_OUTDATED,
             ProblemCode.PATH_EMPTY,
+            ProblemCode.SECRET_NOT_APPLIED,
             *of_host,
         )
 

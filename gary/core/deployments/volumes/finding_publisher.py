@@ -1,4 +1,4 @@
-"""Tell the members what this node has found wrong with a deployment's data on its host, certificates or networks."""
+"""Tell the members what this node has found wrong with a deployment's data, certificates, networks or secrets."""
 
 from __future__ import annotations
 
@@ -20,6 +20,7 @@ from gary.spec.domains import https_domains
 if TYPE_CHECKING:
     from gary.core.deployments.containers.outside_writes import OutsideWrites
     from gary.core.deployments.networks.https.certificate_watch import CertificateWatch
+    from gary.core.deployments.status.refused_secrets import RefusedSecrets
 
 
 class FindingPublisher:
@@ -43,6 +44,7 @@ class FindingPublisher:
             findings |= self._outside_writes.advance(state, published)
         findings |= self._of_certificates(state, published, wake_up)
         findings |= self._networks.advance(state, published, wake_up)
+        findings |= self._of_secrets(state, published, wake_up) if state.secrets else set()
         if published != findings:
             draft = self._sync.document.draft()
             draft.record_findings(sorted(findings))
@@ -54,6 +56,17 @@ class FindingPublisher:
 
             self._certificates = CertificateWatch(self._id, self._node)
         return self._certificates.advance(state, published, wake_up) if self._certificates else set()
+
+    def _of_secrets(self, state: State, published: set[DataFinding], wake_up: WakeUp) -> set[DataFinding]:
+        values = self._node.secrets.values_for(state)
+        newer = {name: each for name, each in values.items() if each.generation.order > state.secrets[name].order}
+        return self._refused_secrets.advance(state, newer, published, wake_up) if newer else set()
+
+    @cached_property
+    def _refused_secrets(self) -> RefusedSecrets:
+        from gary.core.deployments.status.refused_secrets import RefusedSecrets
+
+        return RefusedSecrets(self._id, self._node)
 
     @cached_property
     def _outside_writes(self) -> OutsideWrites:

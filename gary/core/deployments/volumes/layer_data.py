@@ -14,7 +14,8 @@ from typing import Final
 
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
-from gary.model.identity import Slot
+from gary.core.deployments.networks.addresses import networks_of
+from gary.model.identity import Slot, service_of
 from gary.runtime.base import Database
 from gary.spec import Mode, MountType, Service
 from gary.spec.caches import is_cache
@@ -77,6 +78,17 @@ def databases_of(state: State, promise: Promise) -> tuple[Database, ...]:
 
 def describe(slot: Slot, database: Database) -> str:
     return f"{slot} has the data of {database.program} in {database.directory}, which is no volume"
+
+
+def listed_databases(state: State) -> dict[str, Slot]:
+    """Return a name for each of the ``kept_databases``, with its slot."""
+    return {f"{each.program} in {each.directory} of {own.slot}": own.slot for own, each in kept_databases(state)}
+
+
+def has_databases_in(state: State, network: str) -> bool:
+    """Whether another address range for ``network`` would replace a container with a database."""
+    services = (state.services[service_of(promise.slot)] for promise, _ in kept_databases(state))
+    return any(network in networks_of(state.services.get(each.network_of, each)) for each in services)
 
 
 def reason_not_to_move(state: State, slots: Collection[Slot]) -> str:

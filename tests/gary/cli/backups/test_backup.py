@@ -39,6 +39,7 @@ FOUND = {
     "is_from_this_cluster": False,
     "exists": False,
     "pauses_schedule": False,
+    "databases": [],
     "released": [],
     "missing_applications": [],
     "damage": "",

@@ -123,7 +123,8 @@ def with_uploads(spec: Spec, chosen: Mapping[str, Mount]) -> Spec:
     def with_seed(service: Service, mount: Mount) -> Mount:
         seed = chosen.get(mount.beside)
         if seed is not None and has_initial_contents(service, mount):
-            return replace(mount, payload=seed.payload, imprint=seed.imprint).with_edit_of(seed)
+            seeded = replace(mount, payload=seed.payload, imprint=seed.imprint, database_files=seed.database_files)
+            return seeded.with_edit_of(seed)
         # A service that only reads the path, or a part of it, restarts with each edit too.
         if seed is None and mount.beside:
             seed = next((by_source[source] for source in index.around(mount.source)), None)
