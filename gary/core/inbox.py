@@ -178,7 +178,7 @@ class Inbox:
             return
         deployment = here.adopt(id, document)
         deployment.sync.save(now)
-        deployment.remove(here.tombstones.instances(id), now)
+        deployment.remove(here.tombstones.instances(id), here.tombstones.received(id), now)
         deployment.received_invitation(sender, invitation, now)
 
     def _document_in(self, invitation: Invitation, sender: NodeId) -> Document | None:

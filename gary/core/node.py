@@ -573,7 +573,9 @@ class Node:
         from gary.core.commands.deploy.spec_checks import check_spec
 
         held = self.deployments[deployment]
-        return self.tasks.start(check_spec(self, None, held, proposal.spec, earlier=proposal.earlier))
+        return self.tasks.start(
+            check_spec(self, None, held, proposal.spec, earlier=proposal.earlier, base=proposal.base)
+        )
 
     def data_gate(self, deployment: DeploymentId) -> DataGate | None:
         return self.deployments[deployment].data_gate if deployment in self.deployments else None
@@ -641,7 +643,9 @@ class Node:
         """Notify ``node`` of the instances of ``deployment`` that were permanently removed."""
         instances = self.tombstones.instances(deployment)
         proofs = tuple(proof_of_instance(instance, self.node, node) for instance in instances)
-        self.outbox.send(node, Gone(deployment, tuple(map(digest, instances)), proofs))
+        self.outbox.send(
+            node, Gone(deployment, tuple(map(digest, instances)), proofs, self.tombstones.received(deployment))
+        )
 
     def leave_deployment(self, deployment: DeploymentId) -> None:
         """Leave a deployment that continues on other nodes, and delete its document here."""
@@ -668,6 +672,8 @@ class Node:
         owners = self.data_owners(deployment)
         writes: list[Write] = [] if removed is None else [self.tombstones.add(deployment, removed)]
         dropped = self.deployments[deployment]
+        if removed is not None and dropped.state.received_by_remover:
+            writes.append(self.tombstones.note_received(deployment, dropped.state.received_by_remover))
         homes = homes_to_retain(dropped.state, self.node, self.cluster.expelled, self.cluster.display_name)
         last = dropped.state.before_removal
         # The key of a preview must not choose the name that an image has in the engine.

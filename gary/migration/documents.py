@@ -31,6 +31,7 @@ from gary.core.deployments.documents.document_entries import (
 )
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.fact_values import UNREADABLE, pack
+from gary.migration.adjustments import ADJUSTMENTS, registers_fact
 from gary.migration.facts import migrated_value
 from gary.migration.unrecorded_homes import unrecorded_homes
 from gary.model import formats
@@ -52,14 +53,19 @@ def migrated_document(old: Document, report: Report, pending: tuple[Generation, 
 
     ``pending``: a generation and its spec, which an earlier release has held back until all members could read it.
     """
-    facts = {place: fact for place, fact in old.facts.items() if place[0] != FORMATS}
+    facts = {place: fact for place, fact in old.facts.items() if place[0] not in (FORMATS, ADJUSTMENTS)}
     if pending is not None and _is_newest(pending[0], facts):
         facts[SPECS, str(pending[0])] = Fact(old.epoch, 0, pending[1])
     facts = dict(_migrated(facts, report))
     new = _document_with(facts, old.epoch + 1)
+    added: dict[Place, Fact] = {}
+    try:
+        added |= registers_fact(new, {place: fact for place, fact in old.facts.items() if place[0] == ADJUSTMENTS})
+    except _MALFORMED as error:
+        report(f"an entry of the kind {ADJUSTMENTS} is invalid: {error}")
     if unrecorded := unrecorded_homes(new, format_of(old)):
-        return _document_with({**facts, (EARLY, new.node): Fact(old.epoch, 0, pack(unrecorded))}, new.epoch)
-    return new
+        added[EARLY, new.node] = Fact(old.epoch, 0, pack(unrecorded))
+    return _document_with(facts | added, new.epoch) if added else new
 
 
 def _is_newest(generation: Generation, facts: Facts) -> bool:

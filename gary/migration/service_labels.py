@@ -10,11 +10,6 @@ _FLAGS: Final = {
     "gary.at-most-once": ("is_at_most_once", True),
     "gary.colocate": ("colocate", False),
 }
-_SETTINGS: Final = {
-    "service_labels:gary.restart": "restart_mark",
-    "labels:gary.restart": "recreate_mark",
-    "service_labels:gary.started": "start_clock",
-}
 
 
 def labels_to_fields(spec: dict[str, Any]) -> None:
@@ -30,9 +25,3 @@ def labels_to_fields(spec: dict[str, Any]) -> None:
         # An earlier release could scale a stopped service, and then kept the label.
         if (count := labels.pop("gary.stopped", "")) and service.get("replicas") == 0 and "mode" not in service:
             service["stopped"] = {"mode": "global"} if count == "global" else {"replicas": int(count)}
-
-
-def adjustment(key: str, fields: list[Any]) -> list[Any]:
-    """The setting of an adjustment was named after its label."""
-    service, setting, *rest = fields
-    return [service, _SETTINGS.get(setting, setting), *rest]

@@ -41,3 +41,8 @@ def retained_homes(homes: Any) -> Any:
     if not isinstance(homes, list) or not all(isinstance(home, list) and len(home) >= 6 for home in homes):
         return homes
     return [completed(home, 6, ["", False, "", "", home[2] == _TURN_OF_RUN]) for home in homes]
+
+
+def removal(key: str, is_first_hand: Any) -> list[str]:
+    """A removal did not record which generations its node had received."""
+    return []

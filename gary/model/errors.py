@@ -37,7 +37,8 @@ class GaryError(Exception):
 
 
 class CommandError(GaryError):
-    """Raised when a command was not carried out. State is unchanged, unless ``code`` is ``timeout``.
+    """Raised when a command was not carried out. State is unchanged, unless ``code`` is ``timeout``, or
+    ``details`` has ``overridden_by``.
 
     ``details`` holds machine-readable data that a client needs to continue.
     """

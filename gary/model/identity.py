@@ -117,7 +117,8 @@ class Generation:
 
     ``instance`` identifies the deployment from its first deploy until its removal. ``clock`` is a hybrid logical clock
     (milliseconds shifted by 16 bits, plus a counter; Kulkarni et al., 2014), so a later generation has a higher value
-    even if the hosts' clocks are wrong. ``author`` breaks ties.
+    even if the hosts' clocks are wrong. ``author`` breaks ties. A deploy, a restore or a manual rollback begins a new
+    millisecond, and any other generation only raises the counter.
     """
 
     instance: str
@@ -135,6 +136,10 @@ class Generation:
     def wall_s(self) -> int:
         """The Unix time of its creation, or a later one if a clock was ahead."""
         return (self.clock >> 16) // 1000
+
+    def is_same_version(self, other: Generation) -> bool:
+        """Whether no deploy, restore or manual rollback lies between the two."""
+        return self.clock >> 16 == other.clock >> 16
 
     @staticmethod
     def parse(text: str) -> Generation:

@@ -154,6 +154,10 @@ class ProblemCode(StrEnum):
     """The last [scheduled run](../operating/jobs.md#run-a-job-on-a-schedule) has failed or missed its time."""
     UPDATE_FAILED = "update_failed"
     """An update has failed or was rolled back. This ends with the next deploy."""
+    COMMAND_OVERRIDDEN = "command_overridden"
+    """A command has reported success, and then lost against a [concurrent one](updates.md#concurrent-commands). This
+    ends with the next deploy.
+    """
 
 
 REPLICA_CODES = (
@@ -238,6 +242,7 @@ _KINDS: dict[str, ProblemKind] = {
     # These last until the next run or deploy, which must not wait for them to end.
     ProblemCode.JOB_FAILED: ProblemKind(degrades=False, is_warning=True),
     ProblemCode.UPDATE_FAILED: ProblemKind(degrades=False, is_warning=True),
+    ProblemCode.COMMAND_OVERRIDDEN: ProblemKind(degrades=False, is_warning=True, is_logged=True),
 }
 
 

@@ -21,7 +21,7 @@ def as_started(service: Service) -> Service:
 
 def stopped(spec: Spec, names: Collection[str]) -> Spec:
     """Return ``spec`` with the services ``names`` stopped. Raises ``SpecError`` if a newer Gary has defined one."""
-    return replace(spec, services=tuple(_as_stopped(each) if each.name in names else each for each in spec.services))
+    return replace(spec, services=tuple(as_stopped(each) if each.name in names else each for each in spec.services))
 
 
 def started(spec: Spec, names: Collection[str], stopped_by_hand: Collection[str] = (), clock: int = 0) -> Spec:
@@ -51,7 +51,7 @@ def with_needed(spec: Spec, names: Iterable[str], needs: Callable[[Service], Ite
     return needed
 
 
-def _as_stopped(service: Service) -> Service:
+def as_stopped(service: Service) -> Service:
     if service.unread:
         reason = "it was written by a newer version of Gary; stop the service from a node with that version"
         raise SpecError(f"services.{service.name}", reason)

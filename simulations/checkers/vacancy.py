@@ -7,7 +7,7 @@ from typing import Final
 
 from gary.core.agent import Agent
 from gary.core.deployments.documents.document import Document
-from gary.core.deployments.documents.document_entries import PROMISES
+from gary.core.deployments.documents.document_entries import CARRIED, PROMISES, Place
 from gary.core.deployments.documents.members import MemberRole
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.io.effects import Effect, Persist
@@ -90,6 +90,18 @@ def _known_runners(agent: Agent, document: Document, mine: Promise, unwritable: 
             and not is_stale
             and not is_moved_job
             and was_known
-            and document.knew(place, (PROMISES, f"{other.node}/{other.slot}"))
+            and _knew(document, place, (PROMISES, f"{other.node}/{other.slot}"))
         ):
             yield other.node
+
+
+def _knew(document: Document, later: Place, earlier: Place) -> bool:
+    """Whether the node that wrote or copied the fact ``later`` had already received the fact ``earlier``."""
+    pairs = [(new, old) for new in _copies(document, later) for old in _copies(document, earlier)]
+    return any(document.replica.knew(new, old) for new, old in pairs)
+
+
+def _copies(document: Document, place: Place) -> list[Place]:
+    """Return the keys that store the fact at ``place``: its own key, and those of copies made during compaction."""
+    carried = [(CARRIED, key) for key in document.replica.stamped(CARRIED) if key.partition("/")[2] == "/".join(place)]
+    return carried if document.replica.get(*place) is None else [place, *carried]

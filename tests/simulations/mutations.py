@@ -505,8 +505,8 @@ MUTATIONS = (
         check="acknowledged",
         bug="the oldest generation stays in effect",
         file="gary/core/deployments/documents/state.py",
-        old="max(living,",
-        new="min(living,",
+        old="return next(iter(self.heads), None)",
+        new="return min(self.specs, key=lambda each: each.order) if self.heads else None",
         scenario="update",
     ),
     Mutation(

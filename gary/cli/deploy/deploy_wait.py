@@ -106,7 +106,8 @@ class DeployWatch:
     def is_awaited(self, status: StatusReply) -> bool:
         """Whether ``status`` describes the deploy that is being waited for, or the rollback of that deploy."""
         if self._stamp:
-            return status["stamp"] == self._stamp or rolling_update_status.was_rolled_back(status, self._stamp)
+            is_current = self._stamp in (status["stamp"], *status.get("merged_stamps", ()))
+            return is_current or rolling_update_status.was_rolled_back(status, self._stamp)
         return status["generation"] == self._generation
 
     def is_later(self, generation: int) -> bool:
@@ -312,8 +313,10 @@ def status_unavailable_error(app: str, error: GaryError, silent_s: float) -> Gar
 
 def _superseded_message(app: str, generation: int, status: StatusReply, progress: Progress) -> list[str]:
     outcome = "was replaced by a later change" if progress is Progress.REPLACED else "is not in effect"
+    lost = (row["cause"] for row in status["other_problems"] if row["code"] == ProblemCode.COMMAND_OVERRIDDEN)
     return [
         f"{app}: this deploy (generation {generation}) {outcome}.",
+        *(f"  {cause}" for cause in lost),
         f"The current generation {status['generation']} is "
         f"'{status['state']}'; to see where it came from, run: {shell_command('gary events {}', app)}",
     ]

@@ -21,11 +21,16 @@ def history_page(answer: HistoryReply) -> RenderableType:
     table = TextTable("GENERATION", "WHEN", "BY", "OUTCOME", "CHANGES", prose=("CHANGES",), spare=("BY", "CHANGES"))
     for row in answer["generations"]:
         mark = " current" if row["current"] else " kept" if row["can_roll_back"] else ""
+        winners = sorted({each["generation"] for each in row["overridden_by"]})
         table.add(
             f"{row['generation']}{mark}",
             local_time(row["at"]),
             [row["host"], *([key[:_KEY_SHOWN]] if (key := row["operator"]) else ())],
             styled_state(row["outcome"]),
-            [*filter(None, [row["action"]]), *change_lines(row["changes"])],
+            [
+                *filter(None, [row["action"]]),
+                *change_lines(row["changes"]),
+                *(f"lost against generation {each}" for each in winners),
+            ],
         )
     return table

@@ -66,10 +66,10 @@ def narrowed(agent: Client, deploy: DeployReply, status: StatusReply) -> StatusR
 
 
 def _is_still_deployed(agent: Client, deploy: DeployReply) -> bool:
-    """Whether later generations have left its services alone. One that has lost against another has no outcome."""
+    """Whether it was not overridden, and later generations have left its services alone."""
     for row in agent.call(ops.HISTORY, app=deploy["name"])["generations"]:
         if row["stamp"] == deploy["stamp"] if "stamp" in deploy else row["generation"] == deploy["generation"]:
-            return row["outcome"] != "unknown"
-        if row["outcome"] == "unknown" or any(each["service"] in ("", *deploy["services"]) for each in row["changes"]):
+            return not row["overridden_by"]
+        if row["action"] != "merge" and any(each["service"] in ("", *deploy["services"]) for each in row["changes"]):
             break
     return False

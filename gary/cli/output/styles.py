@@ -23,6 +23,7 @@ _STYLES = {
     "succeeded": GOOD,
     "in progress": PENDING,
     "mixed": PENDING,
+    "overridden": PENDING,
     "stopped": DIM,
     "replaced": DIM,
     "kept": GOOD,

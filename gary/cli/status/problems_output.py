@@ -57,6 +57,7 @@ def _has_no_section(row: ProblemRow) -> bool:
         ProblemCode.BACKUPS_ELSEWHERE,
         ProblemCode.COPIES_BEHIND,
         ProblemCode.WRITES_OUTSIDE_MOUNTS,
+        ProblemCode.COMMAND_OVERRIDDEN,
         *DOMAIN_CODES,
     )
 

@@ -84,7 +84,15 @@ class Router:
         In the second case, the local agent sees neither the spec nor any registry credentials.
         """
         if found["here"] or not found["holders"]:
-            yield from self.to_cluster(operation, {**arguments, "operator": self._signer.credential(name)})
+            try:
+                yield from self.to_cluster(operation, {**arguments, "operator": self._signer.credential(name)})
+            except CommandError as error:
+                if error.code is not ErrorCode.ELSEWHERE:
+                    raise
+                message = f"cannot deploy {name!r}: another command has just deployed it on other nodes"
+                raise CommandError(
+                    ErrorCode.CONFLICT, message, "nothing was changed; deploy again to update it"
+                ) from error
             return
         try:
             yield from self._signer.send_to_any(found, operation, self.agent.pseudonym(name), name, arguments)

@@ -58,9 +58,12 @@ async def wait_for_first_listing(here: CommandedNode) -> None:
 
 
 async def wait_for_sync(here: CommandedNode, deployment: Deployment) -> None:
-    """An agent that has just started has not received the members' changes yet. Raises ``CommandError``."""
+    """An agent that has just started has not received the members' changes yet, and concurrent ones are not merged yet.
+
+    Raises ``CommandError``.
+    """
     until = here.clock.now + SYNC_WAIT_S
-    while not deployment.sync.is_synced_with_all and here.clock.now < until:
+    while (not deployment.sync.is_synced_with_all or len(deployment.state.heads) > 1) and here.clock.now < until:
         await here.tasks.sleep(_POLL_S)
         if here.deployments.get(deployment.id) is not deployment or deployment.state.is_removed:
             message = f"{deployment.name} was removed from this node while the node caught up with the others"

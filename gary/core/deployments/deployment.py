@@ -207,17 +207,17 @@ class Deployment:
                 self.sync.refuse(sender, now)
                 return
             removed = known
-        self.remove(removed, now)
+        self.remove(removed, message.received, now)
         if not self.state.is_removed:
             # The sender has no document, so it cannot know about the instance that still exists.
             self.inviter.consider_resending(sender, now, has_left=False)
 
-    def remove(self, instances: Sequence[str], now: float) -> None:
+    def remove(self, instances: Sequence[str], received: Sequence[str], now: float) -> None:
         """Mark the given instances of the deployment as removed, after learning that another node removed them."""
         draft = self.document.draft()
         for instance in sorted({generation.instance for generation in self.state.specs} & set(instances)):
             if instance not in self.state.removed:
-                draft.remove(instance, is_second_hand=True)
+                draft.remove(instance, received)
         if draft:
             self.write(draft, now)
             self.evaluate(now)
@@ -383,7 +383,7 @@ class Deployment:
         self.resting.skipped.clear()
         wake_up = WakeUp(now + EVALUATION_INTERVAL_S * self._node.idle_factor)
         state = self.state
-        self._notices.consider(self.document)
+        self._notices.consider(state)
         compare_at = self.sync.compare_if_due(now)
         self.local_slots.one_offs.advance(state, now, wake_up)
         if state.is_removed:

@@ -14,15 +14,13 @@ from typing import Final
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.generations.generation_clocks import clock_for
-from gary.core.deployments.generations.history import add_generation, current_outcome
-from gary.core.deployments.generations.history_records import Cause, Outcome
+from gary.core.deployments.generations.history import add_generation, current_outcome, following
+from gary.core.deployments.generations.history_records import PIN, Cause, Outcome
 from gary.core.deployments.generations.proposals import Proposal
-from gary.core.deployments.generations.releases import PIN
 from gary.core.images.artifacts import variant_for
 from gary.core.images.node_interface import ContentNode
 from gary.model.errors import CommandError
-from gary.model.identity import Generation, NodeId, service_of
+from gary.model.identity import NodeId, service_of
 from gary.model.image_pins import UNPINNED, Pin
 from gary.protocol import operations as ops
 from gary.spec import RuntimeName, Service, SpecError, pin_from_json
@@ -107,7 +105,7 @@ class FoundImages:
         except CommandError as error:
             here.events.tell("deploy", f"cannot {proposal.what}: {error.message}", deployment=state.name)
             return
-        generation = Generation(state.effective.instance, clock_for(PIN, state, here.clock.wall_s()), here.node)
+        generation = following(deployment.state, here.node)
         host, draft = here.cluster.display_name(here.node), deployment.document.draft()
         cause = Cause(PIN, host, int(here.clock.wall_s()))
         add_generation(draft, deployment.state, deployment.view(), generation, checked, cause)

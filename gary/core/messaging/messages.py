@@ -65,11 +65,13 @@ class Gone:
     """Message that a deployment was removed.
 
     ``digests`` are hashes of the removed instances. ``proofs`` show that the sender has seen their document.
+    ``received``: see ``State.received_by_remover``.
     """
 
     deployment: DeploymentId
     digests: tuple[str, ...]
     proofs: tuple[bytes, ...] = ()
+    received: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -532,7 +534,7 @@ _Reader = Callable[[Any], Any]
 """A function that converts a decoded msgpack value to a message field, and raises if the value is invalid."""
 _KINDS: dict[int, tuple[type[Message], tuple[_Reader, ...]]] = {
     1: (Sync, (_id, _number, bytes_from)),
-    2: (Gone, (_id, _texts, _all_bytes)),
+    2: (Gone, (_id, _texts, _all_bytes, _texts)),
     3: (CallForVolunteers, (_number, _id, _requirements)),
     4: (Offer, (_number, _id, decode_resources)),
     5: (Invitation, (_number, _id, _texts, bytes_from)),

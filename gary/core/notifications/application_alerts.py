@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterator
 from dataclasses import replace
+from itertools import takewhile
 
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
@@ -31,6 +32,8 @@ FAILOVER_S = LOST_S + TURN_S
 """A failover is told after its cause, the loss of a host, which another node may report."""
 ROLLBACK_S = 5.0
 """The alert about a failed update waits this long, so that it can tell of the rollback."""
+OVERRIDDEN_S = 5.0
+"""A command that still runs tells its user within this time, which ends the problem."""
 CRASH_LOOP_S = 5.0
 """Three crashes have already taken their time."""
 
@@ -50,6 +53,19 @@ def of_copies(here: NotifyingNode, deployment: Deployment) -> Iterator[Alert]:
     for group in here.replicator.health(deployment.id):
         for problem in of_group(deployment.state, group, here.cluster.display_name):
             yield from _of_group(here, deployment, group, problem)
+
+
+def of_removals(here: NotifyingNode) -> Iterator[Alert]:
+    """Yield the commands of this node that a removal has discarded. Other nodes see the title, so it has no name."""
+    since_s, host = here.clock.wall_s() - REMEMBERED_S, here.cluster.display_name(here.node)
+    for event in takewhile(lambda each: each.at_s > since_s, reversed(here.events.past)):
+        if event.kind == "superseded":
+            subject, title = (
+                Subject(Kind.DISCARDED, "", here.node, str(event.at_s)),
+                f"a command on {host} was discarded",
+            )
+            detail, action = f"In {event.deployment}, {event.message}.", "Deploy it again if you need it"
+            yield Alert(subject, title, detail, action, is_local=True)
 
 
 def _of_group(here: NotifyingNode, deployment: Deployment, group: GroupHealth, problem: Problem) -> Iterator[Alert]:
@@ -134,6 +150,8 @@ def _failed(id: DeploymentId, problem: Problem) -> Iterator[Alert]:
     match problem.code:
         case ProblemCode.UPDATE_FAILED:
             yield Alert(_about(Kind.UPDATE, id, problem.item), title, problem.cause, action, ROLLBACK_S)
+        case ProblemCode.COMMAND_OVERRIDDEN:
+            yield Alert(_about(Kind.OVERRIDDEN, id, problem.item), title, f"{problem.cause}.", action, OVERRIDDEN_S)
         case ProblemCode.DATA_REPLACED | ProblemCode.DATA_LEFT_BEHIND:
             yield Alert(_about(Kind.OTHER_DATA, id, problem.item), title, f"{_capitalised(problem.cause)}.", action)
         case ProblemCode.WRITES_OUTSIDE_MOUNTS:

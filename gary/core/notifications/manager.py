@@ -176,7 +176,7 @@ class NotificationManager:
         """
         here, id = self._node, subject.deployment
         if not id:
-            is_local = subject.kind in (Kind.DISK, Kind.REJECTED)
+            is_local = subject.kind in (Kind.DISK, Kind.REJECTED, Kind.DISCARDED)
             return sorted({*self._find_watchers(), subject.node}) if is_local else self._find_watchers()
         if (deployment := here.deployments.get(id)) is not None and not deployment.state.is_removed:
             return self._members.get(id, [])
@@ -218,13 +218,13 @@ class NotificationManager:
         version = here.cluster.revision, int(here.clock.now // SLOW_S)
         if (known := self._alerts.get(id)) is not None and known[0] is state and known[1] == version:
             return
-        is_application = state.spec is not None and not state.is_shared_resource and not state.drill
+        has_alerts = state.spec is not None and not state.is_network and not state.drill
         self._alerts[id] = (
             state,
             version,
-            list(application_alerts.of_document(here, deployment)) if is_application else [],
+            list(application_alerts.of_document(here, deployment)) if has_alerts else [],
         )
-        if is_application:
+        if has_alerts:
             self._members[id] = list(live_members(state, deployment.view()))
 
     def _find_alerts(self) -> Iterator[Alert]:
@@ -234,6 +234,7 @@ class NotificationManager:
         elif here.node in self._find_watchers():
             yield from host_alerts.of_hosts(here)
         yield from host_alerts.of_disks(here.node, here.cluster.display_name(here.node), self._disks or ())
+        yield from application_alerts.of_removals(here)
         for id, deployment in here.deployments.items():
             if here.node in self._members.get(id, ()) and self._is_up_to_date(deployment):
                 yield from self._alerts[id][2]
@@ -249,6 +250,8 @@ class NotificationManager:
         """Whether this node would have an alert for ``subject`` if the problem still existed."""
         here, deployment = self._node, self._node.deployments.get(subject.deployment)
         if subject.kind not in tuple(Kind) or here.clock.now < self._started_at + SLOW_S or here.is_on_hold:
+            return False
+        if subject.kind == Kind.DISCARDED:
             return False
         if subject.kind == Kind.LOST_DEPLOYMENT:
             return not host_alerts.is_offline(here)

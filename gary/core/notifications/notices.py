@@ -56,6 +56,8 @@ class Kind(StrEnum):
     LATE = "late"
     BEHIND = "behind"
     UPDATE = "update"
+    OVERRIDDEN = "overridden"
+    DISCARDED = "discarded"
     BACKUP = "backup"
     JOB = "job"
     PILED = "piled"
@@ -163,8 +165,8 @@ def notice_of(news: News, before: Notice | None, wall_s: float) -> Notice:
 
 
 def is_expired(subject: Subject, notice: Notice, wall_s: float) -> bool:
-    """Whether to forget a notice. A failover has no end, so its notice only has to outlast its alert."""
-    if subject.kind == Kind.FAILOVER:
+    """Whether to forget a notice. These kinds have no end, so their notice only has to outlast the alert."""
+    if subject.kind in (Kind.FAILOVER, Kind.DISCARDED):
         return abs(wall_s - notice.at_s) > 2 * REMEMBERED_S
     return not notice.title and abs(wall_s - notice.at_s) > REMEMBERED_S
 

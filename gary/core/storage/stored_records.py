@@ -31,6 +31,8 @@ The records, by table and name:
                  used/<deployment>  {hash: at_s}: when Gary last used each volume and path here (``data_uses``)
                  instances/<deployment>
                                     [digests, creators]: whose data this host may have (``tombstones``)
+                 received/<deployment>
+                                    [digests]: what the node that removed it had received (``tombstones``)
                  purge/<deployment> [instances, spared, hosts]: what the hosts have yet to delete (``tombstones``)
                  group/<deployment>/<group>
                                     this node's state in a replicated group (``failover.records.SavedGroup``)

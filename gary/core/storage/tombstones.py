@@ -1,6 +1,7 @@
 """Tombstones: the record that a deployment was removed. Only the ids of its removed instances are kept.
 
-Two more records serve ``gary remove --volumes``; see ``gary.core.commands.volumes.purger``.
+Another record tells a returning member whether the removal has discarded its last command. Two more serve
+``gary remove --volumes``; see ``gary.core.commands.volumes.purger``.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from gary.core.storage.stored_records import put_sets, put_tombstone, read_sets,
 from gary.model.identity import DeploymentId, NodeId
 from gary.storage.base import PutRecord, Write
 
-_PURGE, USES = "purge/", "instances/"
+_PURGE, _RECEIVED, USES = "purge/", "received/", "instances/"
 
 
 class Purge(NamedTuple):
@@ -44,6 +45,7 @@ class Tombstones:
         self.expected: dict[DeploymentId, float] = {}
         """Until when this node expects a purge of each of these deployments."""
         self._uses = {id: Uses(*sets) for id, sets in read_sets(USES, of_deployments or {}, 2)}
+        self._received = {id: sets[0] for id, sets in read_sets(_RECEIVED, of_deployments or {}, 1)}
         self._instances = {id: read_tombstone(raw) for id, raw in records.items()}
 
     def __contains__(self, deployment: object) -> bool:
@@ -61,6 +63,14 @@ class Tombstones:
         known = sorted({*self.instances(deployment), *instances})
         self._instances[deployment] = tuple(known)
         return put_tombstone(deployment, known)
+
+    def note_received(self, deployment: DeploymentId, digests: frozenset[str]) -> Write:
+        self._received[deployment] = digests
+        return put_sets(_RECEIVED + deployment, [digests])
+
+    def received(self, deployment: DeploymentId) -> tuple[str, ...]:
+        """Return ``State.received_by_remover`` of the last removal."""
+        return tuple(sorted(self._received.get(deployment, ())))
 
     def note_uses(self, deployment: DeploymentId, digests: Iterable[str], creators: Iterable[str]) -> Write:
         self._uses[deployment] = Uses(frozenset(digests), frozenset(creators))

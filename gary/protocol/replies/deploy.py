@@ -151,12 +151,22 @@ class GenerationOrigin(TypedDict):
     changes: list[ChangeRow]
 
 
+class OverrideRow(TypedDict):
+    """The concurrent command that has decided a ``setting``. ``service`` is empty for one of the application."""
+
+    generation: int
+    stamp: str
+    service: str
+    setting: str
+
+
 class GenerationRow(GenerationOrigin):
     generation: int
     stamp: str
     current: bool
     outcome: str
     can_roll_back: bool
+    overridden_by: list[OverrideRow]
 
 
 class HistoryReply(TypedDict):

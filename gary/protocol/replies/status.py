@@ -284,6 +284,7 @@ class OccasionalFields(TypedDict, total=False):
     bound_by_anonymous_volumes: list[str]
     bound_by_databases: list[str]
     mixed_versions: list[ServiceVersion]
+    merged_stamps: list[str]
 
 
 class DocumentStatus(OccasionalFields, NetworkField):

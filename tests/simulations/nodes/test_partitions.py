@@ -151,7 +151,7 @@ def test_the_later_of_two_concurrent_scales_wins_and_the_other_node_emits_an_eve
     assert cluster.run_until(lambda: runs(cluster, 8), 20.0)
     cluster.run(10.0)
     assert runs(cluster, 8)
-    assert any(event["kind"] == "superseded" for event in events(cluster, two[0]))
+    assert any("was overridden" in event["message"] for event in events(cluster, two[0]))
 
 
 @pytest.mark.long

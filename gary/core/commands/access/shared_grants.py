@@ -43,13 +43,15 @@ ANSWER_WAIT_S = 3.0
 _ALL_NODES, _ANY_NODE = "all nodes", "any node"
 
 
-async def check_added(here: CommandedNode, command: Command | None, deployment: Deployment | None, spec: Spec) -> None:
-    """Raise ``CommandError`` unless the key that has signed ``command`` may use what ``spec`` adds.
+async def check_added(
+    here: CommandedNode, command: Command | None, deployment: Deployment | None, state: State, spec: Spec
+) -> None:
+    """Raise ``CommandError`` unless the key that has signed ``command`` may use what ``spec`` adds to ``state``.
 
     An admin needs no grant, because it may have got the proof from a member's socket. It must not have lost one.
     Without a command, Gary makes the change by itself, and a preview is held to the limits of its key.
     """
-    state, key = State() if deployment is None else deployment.state, command.operator if command else b""
+    began_at, key = deployment and deployment.state.effective, command.operator if command else b""
     is_confined = command.is_confined if command else bool(state.creator)
     is_limited = bool(key) and not here.key_access.has_role(key, Role.DEPLOY)
     opens_none = state.drill or (command and command.operation in (ops.RUN, ops.RESOLVE_RUN))
@@ -74,7 +76,7 @@ async def check_added(here: CommandedNode, command: Command | None, deployment: 
     if creator and not opens_none and (more := replicas_in(spec) - replicas_in(state.spec)) > 0:
         await check_containers(here, creator, spec.name, more)
     current = deployment or here.deployments.get(here.enrolment.id_of(spec.name))
-    if current is not None and (deployment is None or current.state.effective != state.effective):
+    if current is not None and (deployment is None or current.state.effective != began_at):
         message = f"cannot change {spec.name}: it has just been changed"
         raise CommandError(ErrorCode.CONFLICT, message, "nothing was changed; try again")
 

@@ -19,7 +19,7 @@ from gary.core.commands.deploy.mount_planning import plan_data
 from gary.core.commands.deploy.new_data import check_deploy_may_create_data
 from gary.core.commands.deployment_lookup import held, still_to_deploy
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.commands.preconditions import check_not_on_hold
+from gary.core.commands.preconditions import check_not_on_hold, wait_for_sync
 from gary.core.commands.volumes.mounts.initial_contents import MountPlan
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
@@ -44,7 +44,11 @@ async def deploy(here: CommandedNode, command: Command, granted: Deployment | No
         try:
             return await deploy_spec(here, command, spec, granted)
         except CommandError as error:
-            if error.code is not ErrorCode.CONFLICT or _state_of(here, spec.name).effective == before:
+            if (
+                error.code is not ErrorCode.CONFLICT
+                or command.responder.has_acted
+                or _state_of(here, spec.name).effective == before
+            ):
                 raise
     return await deploy_spec(here, command, spec, granted)
 
@@ -57,6 +61,8 @@ async def deploy_spec(here: CommandedNode, command: Command, spec: Spec, granted
     """Deploy the parsed ``spec`` of a deploy or a restore."""
     if spec.value is not None:  # A secret has no services that could tell it from another deployment.
         command = replace(command, arguments={**command.arguments, "replace": True})
+    if (known := held(here, here.enrolment.id_of(spec.name))) is not None:
+        await wait_for_sync(here, known)
     spec = await with_external_secrets(here, command, spec)
     id, is_restore = here.enrolment.id_of(spec.name), command.operation is ops.RESTORE
     hostnames, spec = stated_hostnames(spec), without_hostnames(spec)

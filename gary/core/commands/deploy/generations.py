@@ -18,16 +18,16 @@ from gary.core.commands.deploy.plan import plan_change
 from gary.core.commands.deploy.spec_checks import check_spec
 from gary.core.commands.deployment_lookup import check_not_purging, to_deploy
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.commands.preconditions import check_not_expelled
+from gary.core.commands.preconditions import check_not_expelled, wait_for_sync
 from gary.core.commands.replies import status_json
 from gary.core.commands.volumes.mounts.initial_contents import MountPlan
 from gary.core.deployments.containers.hostnames import set_hostnames
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.generations.generation_clocks import SOME_SERVICES, clock_for
-from gary.core.deployments.generations.history import add_generation
-from gary.core.deployments.generations.history_records import Cause
+from gary.core.deployments.generations.history import add_generation, following
+from gary.core.deployments.generations.history_records import DEPLOYS, SOME_SERVICES, Cause
+from gary.core.deployments.generations.overrides import describe, overrides_of
 from gary.core.deployments.generations.proposals import CheckedSpec
 from gary.core.deployments.generations.releases import automatic_rollbacks
 from gary.core.deployments.jobs.done_jobs import still_done
@@ -51,6 +51,8 @@ if TYPE_CHECKING:
     from gary.protocol.replies.deploy import DeployDetails, DeployReply
 
 DURABLE_WAIT_S = 20.0
+MERGE_WAIT_S = 10.0
+_POLL_S = 0.05
 INSTANCE_SIZE_BYTES = 16
 """Large enough that an instance ID cannot be guessed, so knowing it proves access to the deployment's document."""
 
@@ -75,7 +77,7 @@ async def create(
     operator = parse_credential(command) if command.arguments.get("operator") and not command.operator else None
     document = first_document(here, id, checked, done_jobs, operator, seeding, take_over, command, hostnames)
     deployment, change = store_new(here, id, document)
-    return await _when_durable(here, deployment, change, _stamped_until_pinned(planned, deployment.state), command)
+    return await _when_decided(here, deployment, change, _stamped_until_pinned(planned, deployment.state), command)
 
 
 def _stamped_until_pinned(answer: DeployReply, state: State) -> DeployReply:
@@ -101,11 +103,20 @@ def first_document(
     spec, document = checked.spec, here.blank_document()
     draft = document.draft()
     for instance in here.tombstones.instances(id):
-        draft.remove(instance, is_second_hand=True)
+        draft.remove(instance, here.tombstones.received(id))
     earlier = max((seeding.earlier_clock, *(home.since for home in here.retained_data.of(id))))
     generation = Generation(here.random_hex(INSTANCE_SIZE_BYTES), next_clock(here.clock.wall_s(), earlier), here.node)
     cause = _cause(here, command)
-    add_generation(draft, State(), here.cluster.view(State()), generation, checked, cause, (), done_jobs)
+    add_generation(
+        draft,
+        State(),
+        here.cluster.view(State()),
+        generation,
+        checked,
+        cause,
+        [each.name for each in spec.services],
+        done_jobs,
+    )
     assign_found(draft, spec.name, seeding.homes, seeding.read_volumes)
     record_locations(draft, seeding.locations, generation.clock)
     hostnames = {**(take_over.hostnames if take_over else {}), **hostnames}
@@ -178,6 +189,8 @@ async def update(
     assert state.effective is not None
     is_new = _differs(state.spec, spec) or state.is_failing or bool(seeding.loans)
     is_new = is_new or bool(rollback and automatic_rollbacks(state))  # That ends the report of the failed update.
+    is_version = is_new and action in (*DEPLOYS, ops.ROLLBACK.name)
+    is_new = is_new or await _must_be_stated(here, deployment, command)
     planned = plan_change(here, command, deployment.id, state, checked, seeding, rollback or {})
     planned["generation"] = number = state.number(state.effective) + is_new
     if command.has_flag("dry_run"):
@@ -190,8 +203,9 @@ async def update(
     if not is_new:
         return await _when_durable(here, deployment, deployment.document.replica.heads()[0], planned, command)
     check_not_expelled(here)
-    clock = clock_for(action, state, here.clock.wall_s())
-    generation = Generation(state.effective.instance, clock, here.node)
+    generation = following(state, here.node)
+    if is_version:
+        generation = replace(generation, clock=next_clock(here.clock.wall_s(), state.clock | 0xFFFF))
     draft = deployment.document.draft()
     add_generation(draft, state, deployment.view(), generation, checked, _cause(here, command), named, done_jobs)
     assign_found(draft, spec.name, seeding.homes, seeding.read_volumes)
@@ -201,7 +215,30 @@ async def update(
         restored_specs.release_lost_slots(draft, state, deployment.view(), spec, here.node)
     change = deployment.write(draft, here.clock.now)
     here.events.tell("deploy", f"generation {number} was deployed by {here.settings.name}", deployment=spec.name)
-    return await _when_durable(here, deployment, change, {**planned, "stamp": status_json.stamp(generation)}, command)
+    return await _when_decided(here, deployment, change, {**planned, "stamp": status_json.stamp(generation)}, command)
+
+
+async def _must_be_stated(here: CommandedNode, deployment: Deployment, command: Command) -> bool:
+    """Whether a command counts although it changes nothing here. Raises ``CommandError``.
+
+    A deploy settles what was overridden. And a member that does not answer may have got another value.
+    """
+    state, names = deployment.state, command.arguments.get("services")
+    if state.is_network or state.drill:
+        return False
+    unsettled = {each.key.service for each, is_open in state.overrides.items() if is_open}
+    if command.operation is ops.DEPLOY and unsettled.intersection(names or unsettled):
+        return True
+    if not set(state.holders).issubset(deployment.view().alive):
+        return True
+    if len(state.holders) == 1 or command.has_flag("dry_run") or deployment.sync.failure:
+        return False
+    deployment.sync.ask_all(here.clock.now)
+    await wait_for_sync(here, deployment)
+    if deployment.state.effective != state.effective:
+        message = f"cannot change {state.name}: it has just been changed"
+        raise CommandError(ErrorCode.CONFLICT, message, "nothing was changed; try again")
+    return not deployment.sync.has_heard_all
 
 
 def _differs(old: Spec, new: Spec) -> bool:
@@ -226,6 +263,34 @@ def _cause(here: CommandedNode, command: Command) -> Cause:
             key = parse_credential(command).key
     host = here.cluster.display_name(command.asker or here.node)
     return Cause(_action(command), host, int(here.clock.wall_s()), key.hex())
+
+
+async def _when_decided(
+    here: CommandedNode, deployment: Deployment, change: bytes, answer: DeployReply, command: Command
+) -> DeployReply:
+    """Return ``answer`` once the generation in ``change`` is durable, unless it has lost. Raises ``CommandError``.
+
+    A member sends its own changes before it acknowledges this one, so two commands in contact learn of each other.
+    """
+    generation, name = deployment.state.effective, deployment.name
+    assert generation is not None
+    answer = await _when_durable(here, deployment, change, answer, command)
+    until = here.clock.now + MERGE_WAIT_S
+    while len(deployment.state.heads) > 1 and here.clock.now < until:
+        await here.tasks.sleep(_POLL_S)
+    state = deployment.state
+    if generation.instance in state.removed:
+        message = f"cannot change {name}: it has just been removed"
+        raise CommandError(ErrorCode.CONFLICT, message, "deploy it again if you need it", {"was_removed": True})
+    if not (lost := overrides_of(state, generation)):
+        return {**answer, "generation": state.number(generation)}
+    if generation in state.history and here.deployments.get(deployment.id) is deployment:
+        draft = deployment.document.draft()
+        draft.record_history(replace(state.history[generation], has_failed=True))
+        deployment.write(draft, here.clock.now)
+    hint = "everything else in this command applies; run it again if your version was right"
+    details = {"overridden_by": status_json.override_rows(state, lost)}
+    raise CommandError(ErrorCode.CONFLICT, f"{name}: {describe(state, lost)}", hint, details)
 
 
 async def _when_durable(

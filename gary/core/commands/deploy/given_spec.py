@@ -58,12 +58,13 @@ def limited(here: CommandedNode, command: Command, deployment: Deployment | None
 
 async def permitted(here: CommandedNode, command: Command, deployment: Deployment | None, spec: Spec) -> Spec:
     """Return ``spec`` as the sender of ``command`` may deploy or run it. Raises ``CommandError``."""
-    await check_shared_use(here, command, deployment, spec := limited(here, command, deployment, spec))
+    spec = limited(here, command, deployment, spec)
+    await check_shared_use(here, command, deployment, State() if deployment is None else deployment.state, spec)
     return spec
 
 
 async def check_shared_use(
-    here: CommandedNode, command: Command | None, deployment: Deployment | None, spec: Spec
+    here: CommandedNode, command: Command | None, deployment: Deployment | None, state: State, spec: Spec
 ) -> None:
     """Raise ``CommandError`` if ``spec`` takes the data, ports, domains or secrets of others. It may ask all nodes."""
     key = b"" if command is None else command.operator
@@ -75,7 +76,7 @@ async def check_shared_use(
     if key or is_confined or any(service.ingress or declared_domains(service) for service in spec.services):
         from gary.core.commands.access.shared_grants import check_added
 
-        await check_added(here, command, deployment, spec)
+        await check_added(here, command, deployment, state, spec)
 
 
 def check_isolation(state: State, spec: Spec) -> None:

@@ -15,6 +15,8 @@ from gary.core.commands.volumes.mounts.rolled_back_edits import plan_edits
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations import history, releases
+from gary.core.deployments.generations.history_records import Outcome
+from gary.core.deployments.generations.overrides import overrides_of
 from gary.core.deployments.updates.manual_rollback import (
     default_target,
     done_jobs,
@@ -48,15 +50,21 @@ async def generations(here: CommandedNode, command: Command, deployment: Deploym
             "generation": state.number(generation),
             "stamp": status_json.stamp(generation),
             "current": not index,
-            "outcome": releases.past_outcome(state, generation).value
-            if index
-            else history.current_outcome(state, deployment.view()).value,
+            "outcome": _outcome(deployment, generation).value,
+            "overridden_by": status_json.override_rows(state, overrides_of(state, generation)),
             "can_roll_back": generation in targets,
             **_origin(here, state, generation, next(iter(every[index + 1 :]), None)),
         }
         for index, generation in enumerate(every[: history.HISTORY_MAX])
     ]
     return {"name": state.name, "generations": rows}
+
+
+def _outcome(deployment: Deployment, generation: Generation) -> Outcome:
+    state = deployment.state
+    if generation == state.effective:
+        return history.current_outcome(state, deployment.view())
+    return Outcome.OVERRIDDEN if overrides_of(state, generation) else releases.past_outcome(state, generation)
 
 
 def _origin(here: CommandedNode, state: State, generation: Generation, before: Generation | None) -> GenerationOrigin:

@@ -27,6 +27,7 @@ from gary.core.deployments.volumes.chosen_locations import with_locations
 from gary.core.deployments.volumes.data_places import stored_data
 from gary.core.deployments.volumes.volume_locations import Location
 from gary.model.errors import CommandError, ErrorCode
+from gary.model.identity import Generation
 from gary.protocol import operations as ops
 from gary.protocol.operations import Operation
 from gary.spec import Spec, SpecError, encode, fingerprint
@@ -62,6 +63,7 @@ async def check_spec(
     spec: Spec,
     *,
     earlier: Sequence[Spec] = (),
+    base: Generation | None = None,
     locations: Sequence[Location] = (),
 ) -> CheckedSpec:
     """Return ``spec`` as the deployment's next or first one. Raises ``CommandError``.
@@ -69,16 +71,20 @@ async def check_spec(
     Without a ``command``, Gary makes the change by itself. A refusal that the current spec gets too does not count
     then, because nobody is there to remove its cause. ``earlier``: the specs from which such a change takes services
     back. ``locations``: where the command has found data.
+
+    A merge is checked as a change of the head ``base``. The ``earlier`` specs are then those of its heads. Their
+    commands have settled what concerns only this application, so such a refusal does not count if a head gets it too.
     """
     state = State() if deployment is None else deployment.state
-    change = _Change(here, deployment, state, command, earlier, locations)
+    change = _Change(here, deployment, replace(state, followed=base) if base else state, command, earlier, locations)
     if command is not None and command.operation not in (ops.DRILL, ops.DRILL_SNAPSHOT):
         spec = limited(here, command, deployment, spec)
-    for check in CHECKS:
+    for check in () if base and spec == state.specs[base] else CHECKS:
         try:
             await check(change, spec)
         except CommandError as error:
-            if command is not None or await _refusal_of_current(check, change) != error.message:
+            merged = earlier if base and check not in (_floating_addresses, _shared_use) else ()
+            if command is not None or not await _is_known(error, check, change, merged):
                 raise
     current = here.deployments.get(here.enrolment.id_of(spec.name))
     if current is not deployment or (current is not None and current.state.effective != state.effective):
@@ -87,13 +93,18 @@ async def check_spec(
     return CheckedSpec(spec, tuple(change.notes), tuple(change.warnings))
 
 
-async def _refusal_of_current(check: Callable[[_Change, Spec], Awaitable[None]], change: _Change) -> str:
+async def _is_known(
+    refusal: CommandError, check: Callable[[_Change, Spec], Awaitable[None]], change: _Change, merged: Sequence[Spec]
+) -> bool:
+    """Whether the current spec, or one of the ``merged`` ones, gets the same refusal."""
     assert change.state.spec is not None
-    try:
-        await check(replace(change, earlier=()), change.state.spec)
-    except CommandError as error:
-        return error.message
-    return ""
+    for spec in merged or (change.state.spec,):
+        try:
+            await check(replace(change, earlier=merged), spec)
+        except CommandError as error:
+            if error.message == refusal.message:
+                return True
+    return False
 
 
 async def _isolation(change: _Change, spec: Spec) -> None:
@@ -114,7 +125,9 @@ async def _settings(change: _Change, spec: Spec) -> None:
         if fault.reason not in known:
             raise CommandError(ErrorCode.REFUSED, fault.reason)
     versions = {name: fingerprint(each) for name, each in state.services.items() if change.earlier}
-    back = {each.name: each for each in spec.services if change.earlier and fingerprint(each) != versions[each.name]}
+    back = {
+        each.name: each for each in spec.services if change.earlier and fingerprint(each) != versions.get(each.name)
+    }
     for cause, _ in route_clashes(back.values(), (each for each in spec.services if each.name not in back)):
         raise CommandError(ErrorCode.REFUSED, cause)
 
@@ -130,7 +143,7 @@ async def _limits_of_keys(change: _Change, spec: Spec) -> None:
 
 async def _shared_use(change: _Change, spec: Spec) -> None:
     if not spec.drill:
-        await check_shared_use(change.here, change.command, change.deployment, spec)
+        await check_shared_use(change.here, change.command, change.deployment, change.state, spec)
 
 
 async def _floating_addresses(change: _Change, spec: Spec) -> None:

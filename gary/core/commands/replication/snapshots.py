@@ -28,7 +28,6 @@ from gary.core.commands.replication.survey import (
 from gary.core.deployments.backups.restores import unfinished
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.generations.generation_clocks import dated
 from gary.core.io.snapshot_requests import DeleteSnapshots
 from gary.core.replication.failover.protocol import Position, descends
 from gary.core.replication.failover.records import Snapshot, decode_position
@@ -121,7 +120,7 @@ def _specs_on(state: State, snapshot: ListedSnapshot) -> list[Spec]:
     if specs := [_with_only(state.specs[generation], name) for name, generation in ran if generation]:
         return specs
     kept = sorted(state.specs, key=lambda generation: generation.order)
-    earlier = [each for each in kept if dated(state, each).clock <= next_clock(snapshot.taken_s, 0)]
+    earlier = [each for each in kept if state.dated(each).clock <= next_clock(snapshot.taken_s, 0)]
     return [state.specs[(earlier or kept[:1])[-1]]]
 
 

@@ -6,7 +6,7 @@ Anything that no member reported is shown as unknown.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING
 
 from gary import spec as specs
@@ -16,7 +16,11 @@ from gary.core.commands.replies.shared_resource_json import network
 from gary.core.commands.replies.slot_json import limit_unassigned, missing, node_errors, slot_rows
 from gary.core.deployments.documents.members import MemberRole
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.generations.releases import PIN, mixed_versions
+from gary.core.deployments.generations.heads import heads
+from gary.core.deployments.generations.history_records import MERGE, PIN
+from gary.core.deployments.generations.overrides import overrides_of
+from gary.core.deployments.generations.register_records import Override
+from gary.core.deployments.generations.releases import generations, mixed_versions
 from gary.core.deployments.scheduling.assignment import (
     assignments,
     current_assignments,
@@ -41,6 +45,7 @@ from gary.spec.external import external_files
 from gary.spec.stops import is_stopped
 
 if TYPE_CHECKING:
+    from gary.protocol.replies.deploy import OverrideRow
     from gary.protocol.replies.reports import ReportReply
     from gary.protocol.replies.status import (
         DataRow,
@@ -91,6 +96,8 @@ def status(
         optional["bound_by_databases"] = with_databases
     if mixed := mixed_versions(state):
         optional["mixed_versions"] = [{"service": name, "generation": state.number(at)} for name, at in mixed.items()]
+    if merged := merged_stamps(state):
+        optional["merged_stamps"] = merged
     return {
         "name": state.name,
         "id": deployment,
@@ -158,14 +165,36 @@ def stamp(generation: Generation) -> str:
 
 
 def current_stamp(state: State) -> str:
-    """Return the stamp of the current update. A generation that only pins images does not replace that update."""
-    generation = state.effective
-    assert generation is not None
-    while (record := state.history.get(generation)) and record.cause.action == PIN:
-        if record.replaces is None or record.replaces.order >= generation.order:
-            break
-        generation = record.replaces
-    return stamp(generation)
+    """Return the stamp of the current update. A pin or a merge does not replace that update, nor does a loser."""
+    assert state.effective is not None
+    return stamp(next(_updates(state, generations(state)), state.effective))
+
+
+def merged_stamps(state: State) -> list[str]:
+    """Return the stamps of the other updates that are current, because they were concurrent with that one."""
+    known = (each for each in generations(state) if each in state.registers and not _only_continues(state, each))
+    stamps = [stamp(each) for each in _updates(state, heads(known, state.registers))]
+    return [each for each in stamps if each != current_stamp(state)] if stamps[1:] else []
+
+
+def _updates(state: State, among: Iterable[Generation]) -> Iterator[Generation]:
+    return (each for each in among if not _only_continues(state, each) and not overrides_of(state, each))
+
+
+def _only_continues(state: State, generation: Generation) -> bool:
+    return generation in state.history and state.history[generation].cause.action in (PIN, MERGE)
+
+
+def override_rows(state: State, overrides: Iterable[Override]) -> list[OverrideRow]:
+    return [
+        {
+            "generation": state.number(each.winner),
+            "stamp": stamp(each.winner),
+            "service": each.key.service,
+            "setting": each.key.setting.value,
+        }
+        for each in overrides
+    ]
 
 
 def claim_commands(state: State) -> set[str]:

@@ -8,7 +8,6 @@ from dataclasses import replace
 
 from gary.core.deployments.backups.backup_records import BackupRecord
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.generations.generation_clocks import dated
 from gary.model.identity import NodeId
 from gary.spec import Backup
 from gary.spec.schedules import CATCH_UP_S, due_time_s, next_time_s
@@ -90,7 +89,7 @@ def is_overdue(state: State, backup: Backup, now_s: float) -> bool:
     if state.effective is None or not expects_backups(state):
         return False
     if (record := last_record(state, backup)) is None:
-        since_s = min(dated(state, state.effective).wall_s, int(now_s))
+        since_s = min(state.dated(state.effective).wall_s, int(now_s))
     elif is_in_future(record.good_date_s, now_s):
         return True
     else:

@@ -22,7 +22,6 @@ from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.fact_values import REASON_LENGTH_MAX
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.generations.generation_clocks import is_same_version
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import live_promises
@@ -172,7 +171,7 @@ class CrashCounter:
         )
         own = state.crash_loops.get((stated.node, stated.slot))
         was_early = (
-            own and own.is_early and own.fingerprint == place[1] and is_same_version(own.generation, loop.generation)
+            own and own.is_early and own.fingerprint == place[1] and own.generation.is_same_version(loop.generation)
         )
         is_early = loop.is_early or was_early or (not crashes.is_excused and self.is_new(stated))
         return replace(loop, node=stated.node, is_early=bool(is_early))

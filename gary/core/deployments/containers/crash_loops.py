@@ -5,7 +5,6 @@ from __future__ import annotations
 from gary.core.deployments.containers.crash_records import MEMORY_S, CrashLoop
 from gary.core.deployments.documents.promises import Promise
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.generations.generation_clocks import is_same_version
 from gary.core.deployments.updates.choose_settings import wanted_fingerprint
 from gary.model.identity import Slot, service_of
 
@@ -26,7 +25,7 @@ def failed_services(state: State) -> set[str]:
     for loop in state.crash_loops.values():
         if state.effective and loop.is_early and loop.fingerprint == wanted_fingerprint(state, loop.slot):
             holders = state.active_promises.get(loop.slot, ())
-            is_update = loop.slot in state.updates.last_statuses and is_same_version(loop.generation, state.effective)
+            is_update = loop.slot in state.updates.last_statuses and loop.generation.is_same_version(state.effective)
             if is_update or (holders and crash_loop_of(state, holders[0]) is loop):
                 failed.add(service_of(loop.slot))
     return failed
@@ -36,7 +35,7 @@ def untouched_services(state: State) -> set[str]:
     """Return the services that the last deploy has left as they were. One that has changed nothing retries them all."""
     if (effective := state.effective) is None:
         return set()
-    earlier = (each for each in state.specs if each.order < effective.order and not is_same_version(each, effective))
+    earlier = (each for each in state.specs if each.order < effective.order and not each.is_same_version(effective))
     before = max(earlier, key=lambda generation: generation.order, default=None)
     if before is None or before.instance != effective.instance:
         return set()
@@ -56,7 +55,7 @@ def inherited_loops(state: State) -> set[Slot]:
         loop.slot
         for loop in loops
         if service_of(loop.slot) in untouched and loop.fingerprint == wanted_fingerprint(state, loop.slot)
-        if not is_same_version(loop.generation, state.effective)
+        if not loop.generation.is_same_version(state.effective)
     }
 
 

@@ -8,7 +8,7 @@ network. The facts are decoded into a ``state.State``.
   specs/<generation>                     the canonical spec; immutable; by the generation's author. Later epochs
                                          store an empty value for specs that are no longer needed.
   removed/<instance>                     removes the instance permanently; immutable; by any member. The value
-                                         tells whether that member removed it or learned of the removal.
+                                         is its part of ``State.received_by_remover``.
   members/<node>                         the role; first by the inviter, then only by the node itself
   promises/<node>/<slot>                 only by <node>
   verdicts/<generation>/<node>/<slot>    the slot failed permanently on <node>; grow-only; only by <node>
@@ -35,7 +35,7 @@ network. The facts are decoded into a ``state.State``.
   memory/<node>/<slot>                   see ``memory_records``; only by <node>
   lineages/<node>                        see ``lineage_records``; only by <node>
   history/<node>/<generation>            see ``history_records``; only by <node>
-  adjustments/<node>/<service>/<setting> see ``adjustment_records``; only by <node>
+  registers/<node>/<generation>          see ``register_records``; only by <node>
   numbers/<node>/<instance>              see ``generation_numbers``; only by <node>
   endings/<node>/<slot>                  the slot's container has exited permanently; only by <node>
   crashes/<node>/<slot>                  see ``crash_records``; only by <node>
@@ -64,12 +64,10 @@ from gary.core.deployments.containers.crash_records import decode_crash_loop
 from gary.core.deployments.documents.decoded_facts import DecodedFacts
 from gary.core.deployments.documents.document_entries import (
     ADDRESSES,
-    ADJUSTMENTS,
     ADOPTIONS,
     BACKUPS,
     BREAKS,
     CALLING,
-    CARRIED,
     CRASHES,
     DRILLS,
     EARLY,
@@ -93,6 +91,7 @@ from gary.core.deployments.documents.document_entries import (
     RANGES,
     RECEIVES,
     REDEPLOYED,
+    REGISTERS,
     RELEASES,
     REMOVED,
     RESTORES,
@@ -117,7 +116,6 @@ from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.fact_values import (
     lamport_in,
     latest_homes,
-    pack,
     read_address,
     read_adoption,
     read_calling,
@@ -148,9 +146,9 @@ from gary.core.deployments.documents.fact_values import (
 from gary.core.deployments.documents.members import MemberRole
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.drills.drill_records import decode_drill
-from gary.core.deployments.generations.adjustment_records import decode_adjustment
 from gary.core.deployments.generations.generation_numbers import decode_numbering
 from gary.core.deployments.generations.history_records import decode_history
+from gary.core.deployments.generations.register_records import decode_registers
 from gary.core.deployments.jobs.run_records import decode_runs
 from gary.core.deployments.networks.address_holds import decode_hold
 from gary.core.deployments.scheduling.loopback_records import decode_loopback_host
@@ -162,7 +160,7 @@ from gary.core.deployments.volumes.move_records import (
 from gary.core.deployments.volumes.take_over_records import decode_take_over
 from gary.core.replication.failover.records import decode_entry
 from gary.model import formats
-from gary.model.identity import NodeId, Slot, slot_order
+from gary.model.identity import Generation, NodeId, Slot, slot_order
 
 WRITES_PER_CHANGE = 512
 CHANGE_SIZE_BYTES = 256 * 1024
@@ -179,6 +177,11 @@ class Document:
         self._facts: Facts = {}
         self._reader = FactReader(replica)
         self._decoded = DecodedFacts()
+        self._followed: Generation | None = None
+
+    def follow(self, generation: Generation | None) -> None:
+        """Set ``State.followed``, in a document that replaces another. After a start, this node's promises tell it."""
+        self._followed, self._heads = generation, None
 
     def draft(self) -> Draft:
         breaks = self.facts.get((BREAKS, self.node))
@@ -225,20 +228,6 @@ class Document:
         self._refresh()
         return self._facts
 
-    def knew(self, later: Place, earlier: Place) -> bool:
-        """Whether the node that wrote or copied the fact ``later`` had already received the fact ``earlier``."""
-        pairs = [(new, old) for new in self._copies(later) for old in self._copies(earlier)]
-        return any(self.replica.knew(new, old) for new, old in pairs)
-
-    def is_second_hand(self, instance: str) -> bool:
-        """Whether the removal of ``instance`` is second-hand, so it is unknown which deploys the remover had seen."""
-        return self.facts[REMOVED, instance].value == pack(False)
-
-    def _copies(self, place: Place) -> list[Place]:
-        """Return the keys that store the fact at ``place``: its own key, and those of copies made during compaction."""
-        carried = [(CARRIED, key) for key in self.replica.stamped(CARRIED) if key.partition("/")[2] == "/".join(place)]
-        return carried if self.replica.get(*place) is None else [place, *carried]
-
     def _void_promises(self, facts: Facts) -> Iterator[bytes]:
         """Yield the encoded promises that their nodes have invalidated. Writing the same value again has no effect."""
         for key, (_, raw) in self.replica.stamped(PROMISES).items():
@@ -249,7 +238,7 @@ class Document:
         heads = self.replica.heads()
         if heads != self._heads:
             self._state, self._facts = self._read()
-            self._heads = heads
+            self._heads, self._followed = heads, self._state.effective or self._followed
 
     def _read(self) -> tuple[State, Facts]:
         facts, malformed = self._reader.read()
@@ -260,10 +249,12 @@ class Document:
         members = dict(registers(MEMBERS, read_membership))
         # A node that returns with an old document may make a promise before it learns that it has left.
         left = {node for node, membership in members.items() if membership.role is MemberRole.LEFT}
-        promises = (promise for promise in registers(PROMISES, read_promise) if promise.node not in left)
+        promises = [promise for promise in registers(PROMISES, read_promise) if promise.node not in left]
+        own = (promise.generation for promise in promises if promise.node == self.node)
         known = dict(registers(SPECS, read_spec))
         format = max(registers(FORMATS, read_format), default=formats.FIRST)
         history = registers(HISTORY, lambda key, raw: decode_history(key, unpack(raw)))
+        removed = dict(registers(REMOVED, read_removed))
         early = registers(EARLY, read_early_data)
         state = State(
             specs={generation: spec for generation, spec in known.items() if spec is not None},
@@ -280,7 +271,8 @@ class Document:
             receives=registers(RECEIVES, lambda key, raw: decode_reply(key.partition("/")[0], unpack(raw))),
             groups=registers(GROUPS, lambda key, raw: decode_entry(key.partition("/")[0], unpack(raw))),
             history={record.generation: record for record in history},
-            adjustments=registers(ADJUSTMENTS, lambda key, raw: decode_adjustment(unpack(raw))),
+            registers=dict(registers(REGISTERS, lambda key, raw: decode_registers(key, unpack(raw)))),
+            followed=self._followed or max(own, key=lambda each: each.order, default=None),
             backups=registers(BACKUPS, lambda key, raw: backup_records.decode_backup(key, unpack(raw))),
             restores=registers(RESTORES, lambda key, raw: backup_records.decode_restore(key, unpack(raw))),
             drills=registers(DRILLS, lambda key, raw: decode_drill(key, unpack(raw))),
@@ -298,7 +290,10 @@ class Document:
             virtuals=registers(VIRTUALS, read_virtual),
             addresses=registers(ADDRESSES, read_address),
             guests=tuple(endpoint for found in registers(GUESTS, read_shared_endpoints) for endpoint in found),
-            removed=frozenset(registers(REMOVED, read_removed)),
+            removed=frozenset(removed),
+            received_by_remover=frozenset(
+                each for instance in {each.instance for each in known} & removed.keys() for each in removed[instance]
+            ),
             members=members,
             promises=tuple(sorted(promises, key=lambda p: (slot_order(p.slot), p.node))),
             verdicts=frozenset(registers(VERDICTS, read_failure_record)),

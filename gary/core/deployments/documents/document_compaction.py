@@ -9,9 +9,10 @@ and all end up with the same document. No agreement is needed, so a lone member 
 
 These facts of other nodes are copied, and it is safe to drop the rest:
 
-- Removals, failure records, adjustments and operators, even revoked ones: always.
-- Specs: the latest of each instance, and those that a slot still runs or may be rolled back to. The others become
-  placeholders, so that generations keep their numbers. Those before the latest record of numbers are dropped.
+- Removals, failure records and operators, even revoked ones: always.
+- Specs, with their registers: the latest of each instance, those that are not merged yet, and those that a slot still
+  runs or may be rolled back to. The others become placeholders, so that generations keep their numbers. Those before
+  the latest record of numbers are dropped.
 - History records: those of the latest ``HISTORY_MAX`` generations.
 - Records of scheduled runs: those with the last runs of a job that still has a schedule.
 - Memberships, and all promises of nodes that have not left, including nodes that are down. So slots that are reserved
@@ -33,11 +34,12 @@ from dataclasses import replace
 
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_entries import (
-    ADJUSTMENTS,
     BREAKS,
+    HISTORY,
     IMMUTABLE,
     MEMBERS,
     NUMBERS,
+    REGISTERS,
     RUNS,
     SPECS,
     SUPERSEDED,
@@ -52,6 +54,7 @@ from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.fact_values import NOBODY, generation_in, is_finished, role_in, rollback_targets_in
 from gary.core.deployments.documents.members import GONE, MemberRole
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.generations.heads import heads
 from gary.core.deployments.generations.history import HISTORY_MAX, records_of_targets, rollback_targets
 from gary.core.deployments.jobs.scheduled_runs import lasting_records
 from gary.model.identity import Generation, NodeId, Slot, rendezvous
@@ -98,7 +101,9 @@ def has_too_much_obsolete_data(document: Document, members: Sequence[NodeId]) ->
     )
     if spare_bytes < 0:
         return False
-    return spare_bytes >= sum(len(fact.value) for fact in _lasting(document.facts, document).values())
+    return spare_bytes >= sum(
+        len(fact.value) for fact in _lasting(document.facts, document, document.state.heads).values()
+    )
 
 
 def has_replaced_values(document: Document) -> bool:
@@ -106,7 +111,7 @@ def has_replaced_values(document: Document) -> bool:
     values = {str(generation): _digests_of_values(spec) for generation, spec in document.state.specs.items()}
     if len(set(values.values())) < 2:
         return False
-    lasting = _lasting(document.facts, document)
+    lasting = _lasting(document.facts, document, document.state.heads)
     kept = [values.get(key, ()) for (kind, key), fact in lasting.items() if kind == SPECS and fact.value != SUPERSEDED]
     return bool(set[str]().union(*values.values()).difference(*kept))
 
@@ -143,12 +148,14 @@ def facts_to_copy(before: Document, present: Document, slots: Container[Slot] = 
     role = _role(known, node)
     # A node that was removed meanwhile, or has lost the record that it left, has stale information about the others.
     is_stale = role in GONE and not (role is _role(before.facts, node) is MemberRole.LEFT)
-    for place, fact in _lasting(facts, before).items():
+    theirs, own = present.state, before.state
+    unmerged = heads({*own.heads, *theirs.heads}, {**own.registers, **theirs.registers})
+    for place, fact in _lasting(facts, before, unmerged).items():
         if known.get(place) == fact or _is_own(place, fact, node):
             continue
         if fact.value == SUPERSEDED and place in known:
             continue
-        if place[0] in (*IMMUTABLE, ADJUSTMENTS) or not is_stale:
+        if place[0] in (*IMMUTABLE, REGISTERS, HISTORY) or not is_stale:
             draft.carry(place, fact)
     return draft
 
@@ -162,7 +169,7 @@ def _for_rollbacks(document: Document) -> Iterator[str]:
             yield generation
 
 
-def _lasting(facts: Facts, document: Document) -> Facts:
+def _lasting(facts: Facts, document: Document, unmerged: Sequence[Generation]) -> Facts:
     """Return the ``facts`` that must survive the compaction of ``document``. They include its own."""
     epoch = document.epoch
     roles = {place[1]: _role(facts, place[1]) for place in facts if place[0] == MEMBERS}
@@ -185,7 +192,7 @@ def _lasting(facts: Facts, document: Document) -> Facts:
             )
         elif is_promised(place, fact) and not is_finished(place, fact):
             promised.update((place[1], _owner(place), str(generation)))
-    needed = promised.union(map(str, latest.values()), _for_rollbacks(document))
+    needed = promised.union(map(str, (*latest.values(), *unmerged)), _for_rollbacks(document))
     every = filter(None, (generation_in(place, fact) for place, fact in facts.items() if place[0] == SPECS))
     recent = set(map(str, sorted(every, key=lambda generation: generation.order)[-HISTORY_MAX:]))
     recent.update(map(str, records_of_targets(document.state)))
@@ -209,6 +216,8 @@ def _lasting(facts: Facts, document: Document) -> Facts:
                 return place[1] in promised or place[1] == NOBODY
             case "history":
                 return place[1].partition("/")[2] in recent
+            case "registers":
+                return place[1].partition("/")[2] in needed
             case "numbers" | "runs" | "virtuals":
                 return outdated.get(place) != fact
             case "specs":

@@ -40,8 +40,8 @@ and every reader passes them on, even if it does not know the kind:
   meta/trials/<node>/<slot>        the status of the slot's update on <node>
   meta/rollbacks/<node>/<service>  <node> decided to roll back the service
   meta/history/<node>/<generation> who made a generation of <node>, and what it changed
-  meta/adjustments/<node>/<service>/<setting>
-                                   what a command such as ``gary scale`` has set, as <node> has last written it
+  meta/registers/<node>/<generation>
+                                   which command has last written each part of that generation's spec
   meta/backups/<node>              the result of the last backup that <node> coordinated
   meta/groups/<node>/<group>       the last record of a replicated group whose home was <node>
   meta/restores/<node>             what <node> has done for the current restore
@@ -86,7 +86,6 @@ BREAKS, CALLING, CARRIED, MEMBERS, META, OPERATORS, PROMISES, RELEASES, REMOVED,
 assert list(MAPS) == sorted(MAPS)
 IMMUTABLE = (REMOVED, SPECS, VERDICTS)
 ADDRESSES = "addresses"
-ADJUSTMENTS = "adjustments"
 ADOPTIONS = "adoptions"
 BACKUPS = "backups"
 CRASHES = "crashes"
@@ -109,6 +108,7 @@ REDEPLOYED = "redeployed"
 LINEAGES = "lineages"
 RANGES = "ranges"
 RECEIVES = "receives"
+REGISTERS = "registers"
 RESTORES = "restores"
 ROLLBACKS = "rollbacks"
 RUNS = "runs"

@@ -29,7 +29,6 @@ from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.members import GONE, MemberRole
 from gary.core.deployments.documents.membership_proofs import is_proven, knows_all, proofs, proofs_of_instances
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.generations.generation_clocks import dated
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.io.effects import Alarm, SetAlarm
@@ -403,6 +402,11 @@ class DocumentSync:
         for peer in self.live_peers():
             self.probe(peer, now)
 
+    @property
+    def has_heard_all(self) -> bool:
+        """Whether this node has got the changes of every member since its start, or since ``ask_all``."""
+        return self._synced_with.issuperset(node for node in self.state.holders if node != self._node.node)
+
     def compare(self, now: float) -> None:
         """Sync with a few members to recover changes that were lost in transit (anti-entropy)."""
         self._send(self._exchange.compare(self.live_peers()), now)
@@ -494,7 +498,7 @@ class DocumentSync:
         self._node.outbox.send(node, Dismissed(self._id, gone.epoch, gone.counter, known, self._changed_at_s()))
 
     def _changed_at_s(self) -> int:
-        return max((dated(self.state, generation).wall_s for generation in self.state.specs), default=0)
+        return max((self.state.dated(generation).wall_s for generation in self.state.specs), default=0)
 
     def node_came(self, node: NodeId, now: float) -> None:
         """Sync with a node that has joined or come back, or ask it for proof if it only claims to have the document."""
@@ -662,6 +666,7 @@ class DocumentSync:
     def _enter(self, document: Document, now: float) -> None:
         """Switch to ``document``, which is from a later epoch, and copy into it the facts that only this node has."""
         changes = document.commit_all(facts_to_copy(self.document, document, self._slots_here()))
+        document.follow(self.state.effective)
         self.document = document
         self._exchange = Exchange(document.replica, self._node.rng, name=self._node.node)
         heads = document.replica.heads()

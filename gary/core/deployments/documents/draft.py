@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Collection, Container, Mapping, Sequence
 
 from gary import spec as specs
 from gary.core.deployments.backups import backup_records
@@ -13,7 +13,6 @@ from gary.core.deployments.containers.crash_records import CrashLoop, encode_cra
 from gary.core.deployments.containers.exit_records import TerminalStatus
 from gary.core.deployments.documents.document_entries import (
     ADDRESSES,
-    ADJUSTMENTS,
     ADOPTIONS,
     BACKUPS,
     BREAKABLE,
@@ -44,6 +43,7 @@ from gary.core.deployments.documents.document_entries import (
     RANGES,
     RECEIVES,
     REDEPLOYED,
+    REGISTERS,
     RELEASES,
     REMOVED,
     RESTORES,
@@ -75,12 +75,13 @@ from gary.core.deployments.documents.fact_values import (
     role_in,
 )
 from gary.core.deployments.documents.members import Grant, MemberRole
+from gary.core.deployments.documents.membership_proofs import digest
 from gary.core.deployments.documents.promises import Promise
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.drills.drill_records import DrillRecord, encode_drill
-from gary.core.deployments.generations.adjustment_records import Adjustment, encode_adjustment
 from gary.core.deployments.generations.generation_numbers import encode_numbering
 from gary.core.deployments.generations.history_records import HistoryRecord, encode_history
+from gary.core.deployments.generations.register_records import Registers, encode_registers
 from gary.core.deployments.jobs.run_records import RunRecord, encode_runs
 from gary.core.deployments.networks.address_holds import AddressHold, encode_hold
 from gary.core.deployments.networks.address_keys import slot_at
@@ -126,6 +127,7 @@ class Draft:
         """
         self._node = node
         self._breaks = breaks
+        self._state = state or State()
         self._instance = state.effective.instance if state and state.effective else ""
         self._is_redeployed = bool(state and (state.removed or state.located))
         self._writes: dict[Place, bytes] = {}
@@ -200,19 +202,23 @@ class Draft:
         assert record.generation.author == self._node
         self._writes[HISTORY, f"{self._node}/{record.generation}"] = pack(encode_history(record))
 
-    def adjust(self, record: Adjustment) -> None:
-        assert record.generation.author == self._node
-        self._writes[ADJUSTMENTS, f"{self._node}/{record.service}/{record.setting}"] = pack(encode_adjustment(record))
+    def record_registers(self, generation: Generation, record: Registers) -> None:
+        assert generation.author == self._node
+        self._writes[REGISTERS, f"{self._node}/{generation}"] = pack(encode_registers(record))
 
     def fix_numbers(self, instance: str, numbers: Mapping[Generation, int]) -> None:
         self._writes[NUMBERS, f"{self._node}/{instance}"] = pack(encode_numbering(numbers))
 
-    def remove(self, instance: str, *, is_second_hand: bool = False) -> None:
+    def remove(self, instance: str, received: Collection[str] | None = None) -> None:
         """Mark an instance of the deployment as removed.
 
-        ``is_second_hand``: another node removed it, in a document that no longer exists.
+        ``received``: ``State.received_by_remover``, if another node has removed it in a document that no longer exists.
         """
-        self._writes[REMOVED, instance] = pack(not is_second_hand)
+        if received is None:
+            known = sorted((*self._state.specs, *self._state.superseded), key=lambda each: each.order)
+            last = {each.author: str(each) for each in known if each.instance == instance}
+            received = [digest(each) for each in (instance, *last.values())]
+        self._writes[REMOVED, instance] = pack(sorted(received) if digest(instance) in received else [])
 
     def stay(self, inviter: NodeId) -> None:
         """Record that this node is a member of the deployment and stores its document."""

@@ -36,6 +36,7 @@ from gary.core.deployments.updates.update_records import Rollback, UpdateStage, 
 from gary.core.deployments.volumes.data_findings import DataFinding, decode_findings
 from gary.core.deployments.volumes.hostname_records import HostnameRecord
 from gary.core.deployments.volumes.volume_locations import HomeRecord, Location, MoveOrder
+from gary.core.storage.stored_records import unpack_or_none
 from gary.model import roles
 from gary.model.identity import Claim, Generation, NodeId, Slot, is_instance, is_node_id
 from gary.model.reasons import Reason, decode_reason
@@ -153,10 +154,12 @@ def read_spec(key: str, raw: bytes) -> tuple[Generation, Spec | None]:
     return Generation.parse(key), None if raw == SUPERSEDED else specs.decode(raw)
 
 
-def read_removed(key: str, raw: bytes) -> str:
+def read_removed(key: str, raw: bytes) -> tuple[str, tuple[str, ...]]:
+    """Return the instance, and its part of ``State.received_by_remover``. A removal counts even without that."""
     if not is_instance(key):
         raise ValueError("invalid removal record: the id of the removed deployment is malformed")
-    return key
+    received = unpack_or_none(raw)
+    return key, tuple(map(str, received)) if isinstance(received, list) else ()
 
 
 def read_format(key: str, raw: bytes) -> int:

@@ -22,10 +22,11 @@ from gary.core.deployments.containers.exit_records import Exits, TerminalStatus
 from gary.core.deployments.documents.members import GONE, DocumentMember, Grant
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.drills.drill_records import DrillRecord
-from gary.core.deployments.generations.adjustment_records import Adjustment
 from gary.core.deployments.generations.external_secret_values import origins
 from gary.core.deployments.generations.generation_numbers import Numbering
+from gary.core.deployments.generations.heads import heads, includes
 from gary.core.deployments.generations.history_records import HistoryRecord
+from gary.core.deployments.generations.register_records import Override, Registers
 from gary.core.deployments.generations.service_versions import ServiceVersions
 from gary.core.deployments.jobs.run_records import RunRecord
 from gary.core.deployments.networks.address_holds import AddressHold
@@ -48,8 +49,8 @@ from gary.core.deployments.volumes.take_over_records import TakeOver, unfinished
 from gary.core.deployments.volumes.volume_locations import HomeRecord, Location, MoveOrder
 from gary.core.replication.failover.records import GroupEntry
 from gary.model import formats
-from gary.model.identity import Claim, Generation, NodeId, Slot, index_of, service_of, slot_order
-from gary.spec import FailureAction, Mode, Payload, Service, Spec
+from gary.model.identity import Claim, Generation, NodeId, Slot, index_of, next_clock, service_of, slot_order
+from gary.spec import Mode, Payload, Service, Spec
 from gary.spec.derived import Derivable
 from gary.spec.drills import Drill
 from gary.spec.floating_addresses import users_by_address
@@ -93,6 +94,10 @@ class State(Derivable):
     addresses: tuple[SlotAddress, ...] = ()
     guests: tuple[SharedEndpoint, ...] = ()
     removed: frozenset[str] = frozenset()
+    received_by_remover: frozenset[str] = frozenset()
+    """For the removed instances with specs here: their digests, and those of each author's last generation that the
+    removing node had received.
+    """
     members: Mapping[NodeId, DocumentMember] = field(default_factory=dict)
     promises: tuple[Promise, ...] = ()
     verdicts: frozenset[tuple[Generation, NodeId, Slot]] = frozenset()
@@ -114,7 +119,9 @@ class State(Derivable):
     memory_records: tuple[MemoryRecord, ...] = ()
     loopback_records: tuple[LoopbackHost, ...] = ()
     crash_records: tuple[CrashLoop, ...] = ()
-    adjustments: tuple[Adjustment, ...] = ()
+    registers: Mapping[Generation, Registers] = field(default_factory=dict)
+    followed: Generation | None = field(default=None, compare=False)
+    """The generation that this node was at. It matters only while there are several ``heads``."""
     early_claims: frozenset[Claim] = frozenset()
     """The claims to slots with data whose containers have started without a home record; see ``gary.migration``."""
     early_slots: frozenset[tuple[str, Slot]] = frozenset()
@@ -146,7 +153,7 @@ class State(Derivable):
 
     @cached_property
     def updates(self) -> Updates:
-        return Updates(self.trials, self.rollbacks, self.effective, self.removed)
+        return Updates(self.trials, self.rollbacks, self.effective, self.removed, self.history)
 
     @cached_property
     def exits(self) -> Exits:
@@ -170,10 +177,25 @@ class State(Derivable):
         return {}
 
     @cached_property
+    def heads(self) -> list[Generation]:
+        """The generations that no other has seen, the latest first. There are several only until they are merged."""
+        return heads((each for each in self.specs if each.instance not in self.removed), self.registers)
+
+    @cached_property
     def effective(self) -> Generation | None:
-        """The current generation: the highest one that has not been removed. None if the deployment is removed."""
-        living = [generation for generation in self.specs if generation.instance not in self.removed]
-        return max(living, key=lambda generation: generation.order, default=None)
+        """The current generation, or None if the deployment is removed.
+
+        A node does not switch to a concurrent generation, because that lacks changes which the merge will keep.
+        """
+        if len(self.heads) > 1 and (followed := self.followed) is not None:
+            return next((each for each in self.heads if includes(each, followed, self.registers)), self.heads[0])
+        return next(iter(self.heads), None)
+
+    @property
+    def overrides(self) -> Mapping[Override, bool]:
+        """See ``Registers.overrides``."""
+        record = self.registers.get(self.effective) if self.effective else None
+        return {} if record is None else record.overrides
 
     @cached_property
     def instances(self) -> frozenset[str]:
@@ -234,12 +256,15 @@ class State(Derivable):
 
     @cached_property
     def clock(self) -> int:
-        """The highest hybrid logical clock of any generation, plus the values reserved for automatic rollbacks.
+        """The highest hybrid logical clock of any generation."""
+        return max((generation.clock for generation in self.specs), default=0)
 
-        Another member may already have written such a rollback without this node knowing.
-        """
-        reserved = sum(service.update.failure_action is FailureAction.ROLLBACK for service in self.services.values())
-        return reserved + max((generation.clock for generation in self.specs), default=0)
+    def dated(self, generation: Generation) -> Generation:
+        """Return ``generation`` with a clock that tells when it was written, as far as its history record is kept."""
+        record = self.history.get(generation)
+        return (
+            replace(generation, clock=max(generation.clock, next_clock(record.cause.at_s, 0))) if record else generation
+        )
 
     @cached_property
     def first_clock(self) -> int:
@@ -528,14 +553,18 @@ class State(Derivable):
 
     def number(self, generation: Generation) -> int:
         """Return the generation number that users see: its position in the deployment's history, starting at 1."""
-        known = (g for g in {*self.specs, *self.superseded} if g.instance == generation.instance)
-        earlier = [g for g in known if g.order <= generation.order]
+        earlier = [g for g in self.generations_with(generation.instance) if g.order <= generation.order]
         fixed = self.numbering(generation.instance)
         if fixed is None:
             return len(earlier)
         if generation.order < fixed.start.order:
             return fixed.numbers.get(generation, len(earlier))
         return fixed.numbers[fixed.start] + sum(g.order > fixed.start.order for g in earlier)
+
+    def generations_with(self, instance: str) -> list[Generation]:
+        """Return the generations of ``instance``, and of those that were created beside it and have merged with it."""
+        instances = self.instances if instance in self.instances else {instance}
+        return [each for each in {*self.specs, *self.superseded} if each.instance in instances]
 
     def numbering(self, instance: str) -> Numbering | None:
         """Return the record from which the generations of ``instance`` are counted, if it has had that many."""

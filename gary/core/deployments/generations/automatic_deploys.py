@@ -6,19 +6,20 @@ Each is a proposal until it has passed the checks of a deploy. A refused one is 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 
+from gary.core.clock import DelayedCall
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.generations.adjustments import MERGE, due_merge
 from gary.core.deployments.generations.external_secret_values import Value, origins, with_newer_values
-from gary.core.deployments.generations.generation_clocks import clock_for
-from gary.core.deployments.generations.history import add_generation
-from gary.core.deployments.generations.history_records import Cause
+from gary.core.deployments.generations.history import add_generation, following, head_of
+from gary.core.deployments.generations.history_records import AUTOMATIC_ROLLBACK, MERGE, Cause
 from gary.core.deployments.generations.proposals import Proposal, Proposals
-from gary.core.deployments.generations.releases import AUTOMATIC_ROLLBACK
+from gary.core.deployments.generations.register_records import Registers
+from gary.core.deployments.generations.registers import merges
 from gary.core.deployments.generations.secret_access import SEED_SIZE_BYTES
+from gary.core.deployments.jobs.done_jobs import still_done
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import live_members
@@ -30,7 +31,15 @@ from gary.spec import Spec
 from gary.spec.external import external_files
 
 STEP_IN_S = 3.0
+MERGE_STEP_IN_S = 0.5
 RANKS_MAX = 10
+
+
+@dataclass(slots=True)
+class _Unmerged:
+    heads: Sequence[Generation]
+    since_s: float
+    merges: tuple[Generation, Sequence[tuple[Spec, Registers]]] | None = None
 
 
 class AutomaticDeploys:
@@ -51,46 +60,61 @@ class AutomaticDeploys:
             for _ in range(3)
         )
         self._objections: Mapping[str, str] = {}
-        self._merged: object = None
-        """What the last search for a merge depended on."""
+        self._unmerged: _Unmerged | None = None
+        self._next_turn = DelayedCall(here.clock, MERGE_STEP_IN_S, partial(here.evaluate, id))
 
     def merge(self, now: float) -> None:
-        """Apply the commands that the current generation has missed, before any container follows that generation."""
+        """Write the generation that merges concurrent ones. Until then, each member stays at its own.
+
+        Members take turns as in ``propagate_secrets``, so that usually only one writes it.
+        """
         state, here = self._sync.state, self._node
-        inputs = state.effective, state.adjustments, state.restores, len(state.specs)
-        if inputs == self._merged or not (state.adjustments or state.restores) or here.is_expelled:
+        if len(state.heads) < 2 or here.is_expelled:
+            self._unmerged = None
             return
-        if (due := due_merge(state)) is None:
-            self._merged = inputs
+        if self._unmerged is None or self._unmerged.heads != state.heads:
+            self._unmerged = _Unmerged(state.heads, now if self._unmerged is None else self._unmerged.since_s)
+        due = self._unmerged
+        if now < due.since_s + self._rank() * MERGE_STEP_IN_S * here.pace:
+            self._next_turn.schedule()
             return
-        proposal = Proposal("merge the changes of nodes that had not received each other's", due.spec)
-        if (allowed := self._merges.first_allowed(state.effective, [proposal])) is None:
+        if due.merges is None:
+            due.merges = merges([head_of(state, each) for each in state.heads])
+        (base, results), specs = due.merges, tuple(state.specs[each] for each in state.heads)
+        choices = (spec if spec in specs else without_used_directories(state, spec) for spec, _ in results)
+        proposals = [Proposal("merge concurrent commands", spec, specs, base) for spec in choices]
+        if (allowed := self._merges.first_allowed(state.effective, proposals)) is None:
             return
-        draft, generation = self._sync.document.draft(), self._next_generation(MERGE)
-        add_generation(draft, state, self._view(), generation, allowed[1], self._cause(MERGE))
-        for record in due.applied:
-            draft.adjust(replace(record, generation=generation))
+        (index, checked), sides = allowed, [replace(state, followed=each) for each in state.heads]
+        done = tuple(sorted({job for side in sides for job in still_done(side, MERGE, checked.spec, ())}))
+        draft, generation, registers = (
+            self._sync.document.draft(),
+            following(sides[0], here.node),
+            results[index][1],
+        )
+        add_generation(draft, sides[0], self._view(), generation, checked, self._cause(MERGE), (), done, registers)
         self._sync.write(draft, now)
-        number = self._sync.state.number(generation)
+        self._unmerged, number = None, self._sync.state.number(generation)
         message = f"generation {number} merges the changes of nodes that had not received each other's"
         here.events.tell("deploy", message, deployment=state.name)
 
-    def _next_generation(self, action: str) -> Generation:
-        state, here = self._sync.state, self._node
-        assert state.effective is not None
-        return Generation(state.effective.instance, clock_for(action, state, here.clock.wall_s()), here.node)
+    def _rank(self) -> int:
+        state = self._sync.state
+        order = rendezvous(state.name, live_members(state, self._view()))
+        return min([*order, self._node.node].index(self._node.node), RANKS_MAX)
 
     def roll_back(self, now: float) -> bool:
         """Write a generation that rolls back the services whose update has failed. Return whether one was written."""
         state = self._sync.state
-        may_be_due = (state.updates.failed or state.updates.rolled_back) and self._sync.is_synced
+        may_be_due = state.updates.failed and self._sync.is_synced and len(state.heads) == 1
         if not (plans := rollback_plans(state, self._view()) if may_be_due and not self._node.is_expelled else []):
             return False
         if (allowed := self._rollbacks.first_allowed(state.effective, list(map(_proposal_of, plans)))) is None:
             self._record_refusals(plans, now)
             return False
         due, draft = plans[allowed[0]], self._sync.document.draft()
-        add_generation(draft, state, self._view(), due.generation, allowed[1], self._cause(AUTOMATIC_ROLLBACK))
+        generation = following(state, self._node.node)
+        add_generation(draft, state, self._view(), generation, allowed[1], self._cause(AUTOMATIC_ROLLBACK))
         for rollback in due.rollbacks:
             draft.roll_back(rollback)
             message = (
@@ -128,7 +152,7 @@ class AutomaticDeploys:
         """
         state = self._sync.state
         self._add_seed(now)
-        if not state.secrets or not self._sync.is_synced or self._node.is_expelled:
+        if not state.secrets or not self._sync.is_synced or self._node.is_expelled or len(state.heads) > 1:
             return
         assert state.spec is not None
         assert state.effective is not None
@@ -141,15 +165,14 @@ class AutomaticDeploys:
             return
         if self._due_since is None:
             self._due_since = now
-        rank = min(rendezvous(state.name, members).index(here.node), RANKS_MAX)
-        if now < (due_at := self._due_since + rank * STEP_IN_S * here.pace):
+        if now < (due_at := self._due_since + self._rank() * STEP_IN_S * here.pace):
             wake_up.by(due_at)
             return
         if (allowed := self._values.first_allowed(state.effective, proposals)) is None:
             return
         self._due_since, (index, checked), draft = None, allowed, self._sync.document.draft()
         action = "secret" if _versions(checked.spec) != _versions(state.spec) else "access"
-        add_generation(draft, state, view, self._next_generation(action), checked, self._cause(action))
+        add_generation(draft, state, view, following(state, here.node), checked, self._cause(action))
         message = f"generation {state.number(state.effective) + 1} applies {_change(state, proposals[index].spec)}"
         here.events.tell("deploy", message, deployment=state.name)
         self._sync.write(draft, now)
@@ -171,7 +194,7 @@ class AutomaticDeploys:
 
 
 def _proposal_of(plan: RollbackPlan) -> Proposal:
-    names = ", ".join(each.service for each in plan.rollbacks) or "the services that other nodes have rolled back"
+    names = ", ".join(each.service for each in plan.rollbacks)
     return Proposal(f"roll back {names}", plan.spec, plan.earlier)
 
 

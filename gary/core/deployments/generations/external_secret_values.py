@@ -1,8 +1,8 @@
 """Insert the values of external secrets into an application's spec. No IO.
 
-A changed value becomes an ordinary generation that a member writes. Its clock is just above the clocks that the member
-knows, so a concurrent deploy by a user wins, and then receives the new value too. A file's ``origin`` only advances,
-even when its service is rolled back. So a value that caused a failure is not tried again until the next deploy.
+A changed value becomes an ordinary generation that a member writes. A concurrent deploy of the service wins, and
+then receives the new value too. A file's ``origin`` only advances, even when its service is rolled back. So a value
+that caused a failure is not tried again until the next deploy.
 """
 
 from __future__ import annotations

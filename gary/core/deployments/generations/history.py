@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Collection
+from dataclasses import replace
 from typing import Final
 
 from gary.core.deployments.containers.crash_loops import failed_services, unsteady_versions, untouched_services
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.generations.adjustments import adjustments_by
-from gary.core.deployments.generations.generation_clocks import command_clock
 from gary.core.deployments.generations.history_records import Cause, HistoryRecord, Outcome
 from gary.core.deployments.generations.proposals import CheckedSpec
+from gary.core.deployments.generations.register_records import Registers
+from gary.core.deployments.generations.registers import Head, after_change, assumed
 from gary.core.deployments.generations.releases import (
     earlier_releases,
     generations,
@@ -26,7 +27,7 @@ from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.core.deployments.updates.update_records import UpdateStage
 from gary.model import formats
-from gary.model.identity import Generation, Slot, service_of
+from gary.model.identity import Generation, NodeId, Slot, service_of
 from gary.spec import Spec
 from gary.spec.changes import Action, changes
 
@@ -38,6 +39,17 @@ CHANGES_MAX: Final = 12
 DETAIL_LENGTH_MAX: Final = 200
 
 
+def following(state: State, author: NodeId) -> Generation:
+    """Return the next generation, for a change that begins no new version."""
+    assert state.effective is not None
+    return Generation(state.effective.instance, state.clock + 1, author)
+
+
+def head_of(state: State, generation: Generation) -> Head:
+    spec = state.specs[generation]
+    return Head(generation, spec, state.registers.get(generation) or assumed(generation, spec))
+
+
 def add_generation(
     draft: Draft,
     state: State,
@@ -45,31 +57,29 @@ def add_generation(
     generation: Generation,
     checked: CheckedSpec,
     cause: Cause,
-    named: Container[str] = (),
+    named: Collection[str] = (),
     done_jobs: tuple[str, ...] = (),
+    merged: Registers | None = None,
 ) -> None:
     """Add ``generation`` and its records to ``draft``. Nothing else writes a spec.
 
     ``named``: the services that the command is for. ``done_jobs``: those that count as completed without a run.
+    ``merged``: the registers, if it is a merge.
     """
     spec = checked.spec
     if not state.specs:
         draft.raise_format(formats.READS)
+    old = None if state.effective is None else head_of(state, state.effective)
+    registers = merged or after_change(old, generation, spec, cause, named)
+    shown = {each: is_open for each, is_open in registers.overrides.items() if is_open or each.loser in state.history}
     draft.deploy(generation, spec)
+    draft.record_registers(generation, replace(registers, overrides=shown))
     _fix_numbers(draft, state, generation.instance)
-    if spec.services:
-        ended = Outcome.UNKNOWN if state.effective is None else current_outcome(state, view, is_replaced=True)
-        done = done_jobs or still_done(state, cause.action, spec, named)
-        rows, is_unsteady = (
-            summary(state.spec, spec),
-            bool(unsteady_versions(state, cause.at_s) or failed_services(state)),
-        )
-        draft.record_history(HistoryRecord(generation, cause, rows, state.effective, ended, done, is_unsteady))
-    if state.spec is not None:
-        for record in adjustments_by(
-            cause.action, state.spec, spec, command_clock(state, cause.at_s), generation, named
-        ):
-            draft.adjust(record)
+    ended = Outcome.UNKNOWN if state.effective is None else current_outcome(state, view, is_replaced=True)
+    done = done_jobs or still_done(state, cause.action, spec, named)
+    is_unsteady = bool(unsteady_versions(state, cause.at_s) or failed_services(state))
+    rows = summary(state.spec, spec)
+    draft.record_history(HistoryRecord(generation, cause, rows, state.effective, ended, done, is_unsteady))
 
 
 def _fix_numbers(draft: Draft, state: State, instance: str) -> None:

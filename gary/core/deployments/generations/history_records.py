@@ -4,14 +4,22 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from enum import StrEnum
+from typing import Final
 
 from gary.model.identity import Generation
+
+SOME_SERVICES: Final = "deploy --service"
+DEPLOYS: Final = ("deploy", SOME_SERVICES, "restore")
+AUTOMATIC_ROLLBACK, MERGE, PIN = "automatic rollback", "merge", "pin"
+AUTOMATIC: Final = (AUTOMATIC_ROLLBACK, MERGE, PIN)
+"""The actions with which Gary continues a change, instead of making one."""
 
 
 class Outcome(StrEnum):
     """How a generation went. ``REPLACED``: another one followed before it had succeeded or failed.
 
     ``MIXED``: its services run, but an automatic rollback has left them at different releases.
+    ``OVERRIDDEN``: some or all of it has lost against a concurrent command.
     """
 
     SUCCEEDED = "succeeded"
@@ -19,6 +27,7 @@ class Outcome(StrEnum):
     MIXED = "mixed"
     IN_PROGRESS = "in progress"
     REPLACED = "replaced"
+    OVERRIDDEN = "overridden"
     UNKNOWN = "unknown"
 
 
@@ -26,7 +35,7 @@ class Outcome(StrEnum):
 class Cause:
     """Why a generation was written.
 
-    - ``action``: the command, ``automatic rollback``, ``pin``, ``secret``, or ``access`` for a secret's new token.
+    - ``action``: the command, one of ``AUTOMATIC``, ``secret``, or ``access`` for a secret's new token.
     - ``host``: the name of the node on which the command was given. ``at_s``: Unix time on the author.
     - ``operator``: the public key of whoever gave the command, in hex, if the author knows it.
     """
@@ -43,7 +52,7 @@ class HistoryRecord:
 
     ``replaced_outcome`` tells how that one went, so that no outcome needs a write of its own. ``done_jobs``: the jobs
     that count as completed without a run (see ``jobs.done_jobs``). ``replaces_unsteady``: a new version in the replaced
-    generation had crashed shortly before.
+    generation had crashed shortly before. ``has_failed``: the command has told its user that it was overridden.
     """
 
     generation: Generation
@@ -53,12 +62,13 @@ class HistoryRecord:
     replaced_outcome: Outcome = Outcome.UNKNOWN
     done_jobs: tuple[str, ...] = ()
     replaces_unsteady: bool = False
+    has_failed: bool = False
 
 
 def encode_history(record: HistoryRecord) -> list[object]:
     cause, replaces = record.cause, "" if record.replaces is None else str(record.replaces)
     fields = [cause.action, cause.host, cause.at_s, cause.operator, record.changes, replaces, record.replaced_outcome]
-    return [*fields, record.done_jobs, record.replaces_unsteady]
+    return [*fields, record.done_jobs, record.replaces_unsteady, record.has_failed]
 
 
 def decode_history(key: str, fields: object) -> HistoryRecord:
@@ -66,7 +76,7 @@ def decode_history(key: str, fields: object) -> HistoryRecord:
     node, _, text = key.partition("/")
     generation = Generation.parse(text)
     match fields:
-        case [str(action), str(host), int(at_s), str(by), [*changes], str(old), str(outcome), [*jobs], flag, *_] if (
+        case [str(action), str(host), int(at_s), str(by), [*changes], str(old), str(outcome), [*jobs], flag, *rest] if (
             generation.author == node and 0 <= at_s < 2**37
         ):
             return HistoryRecord(
@@ -77,6 +87,7 @@ def decode_history(key: str, fields: object) -> HistoryRecord:
                 Outcome(outcome) if outcome in set(Outcome) else Outcome.UNKNOWN,
                 tuple(map(str, jobs)),
                 flag is True,
+                rest[:1] == [True],
             )
     raise ValueError("invalid history record")
 

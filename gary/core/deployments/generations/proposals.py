@@ -27,11 +27,15 @@ class CheckedSpec:
 
 @dataclass(frozen=True, slots=True)
 class Proposal:
-    """A next spec. ``what`` completes "cannot ...". ``earlier``: the specs from which it takes services back."""
+    """A next spec. ``what`` completes "cannot ...". ``earlier``: the specs from which it takes services back.
+
+    ``base``: in a merge, the head that stays if it is refused. ``earlier`` then has the specs of all heads.
+    """
 
     what: str
     spec: Spec
     earlier: tuple[Spec, ...] = ()
+    base: Generation | None = None
 
 
 @dataclass(slots=True)

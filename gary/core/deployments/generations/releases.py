@@ -11,18 +11,14 @@ from typing import Final
 
 from gary import spec as specs
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.generations.adjustments import COMMANDS, MERGE
-from gary.core.deployments.generations.generation_clocks import dated, is_same_version
-from gary.core.deployments.generations.history_records import Outcome
+from gary.core.deployments.generations.history_records import AUTOMATIC, AUTOMATIC_ROLLBACK, Outcome
 from gary.core.deployments.updates.update_records import Rollback
 from gary.model.identity import Generation
 from gary.spec import Spec
 
-AUTOMATIC_ROLLBACK: Final = "automatic rollback"
-PIN: Final = "pin"
 PROVEN_S: Final = 600
 """A release in which something has failed counts as working only if it has run well for this long, before or after."""
-_CONTINUING: Final = (*COMMANDS, MERGE, "access", PIN, AUTOMATIC_ROLLBACK)
+_CONTINUING: Final = ("scale", "restart", "stop", "start", "access", *AUTOMATIC)
 _RETRIES: Final = ("restart", "start")
 
 Release = Sequence[Generation]
@@ -31,8 +27,9 @@ Release = Sequence[Generation]
 
 def generations(state: State) -> list[Generation]:
     """Return the generations since the application was last created, newest first."""
-    instance = None if state.effective is None else state.effective.instance
-    own = (generation for generation in {*state.specs, *state.superseded} if generation.instance == instance)
+    if (current := state.effective) is None:
+        return []
+    own = (each for each in state.generations_with(current.instance) if each.order <= current.order)
     return sorted(own, key=lambda generation: generation.order, reverse=True)
 
 
@@ -47,7 +44,8 @@ def earlier_releases(state: State) -> list[Release]:
 
 
 def _continues(state: State, after: Generation, before: Generation) -> bool:
-    return _action(state, after) in _CONTINUING if after in state.history else is_same_version(after, before)
+    action = _action(state, after)
+    return action in _CONTINUING or (action != "secret" and after.is_same_version(before))
 
 
 def _action(state: State, generation: Generation) -> str:
@@ -72,13 +70,13 @@ def release_outcome(state: State, release: Release) -> Outcome:
         return Outcome.UNKNOWN
     has_failed = Outcome.FAILED in outcomes.values()
     ended_at_s = {record.replaces: record.cause.at_s for record in state.history.values()}
-    well_since_s: float | None = dated(state, release[-1]).wall_s
+    well_since_s: float | None = state.dated(release[-1]).wall_s
     for generation, outcome in outcomes.items():
         action = _action(state, generation)
         if outcome is Outcome.FAILED:
             well_since_s = None
         elif well_since_s is None and action in _RETRIES:
-            well_since_s = dated(state, generation).wall_s
+            well_since_s = state.dated(generation).wall_s
         has_run = outcome is Outcome.SUCCEEDED and action != "stop"
         if (
             has_run
@@ -112,7 +110,7 @@ def _working(state: State) -> Iterator[Release]:
 
 def automatic_rollbacks(state: State) -> list[Rollback]:
     """Return the automatic rollbacks since the last deploy or manual rollback, oldest first."""
-    own = (each for each in state.rollbacks if state.effective and is_same_version(each.origin, state.effective))
+    own = (each for each in state.rollbacks if state.effective and each.origin.is_same_version(state.effective))
     return sorted(own, key=lambda each: each.origin.order)
 
 

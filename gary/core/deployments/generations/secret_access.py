@@ -16,7 +16,7 @@ from typing import Final
 
 from gary.core.deployments.documents.membership_proofs import digest
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.generations.generation_clocks import SOME_SERVICES
+from gary.core.deployments.generations.history_records import SOME_SERVICES
 
 SEED_SIZE_BYTES: Final = 16
 _PREFIX_LENGTH: Final = 8

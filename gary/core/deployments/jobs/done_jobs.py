@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Container
 
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.generations.generation_clocks import SOME_SERVICES, WHOLE_SPECS
+from gary.core.deployments.generations.history_records import SOME_SERVICES
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.model.identity import Slot, service_of
 from gary.spec import Spec, fingerprint
@@ -30,7 +30,7 @@ def jobs_not_to_repeat(spec: Spec) -> tuple[str, ...]:
 
 def still_done(state: State, action: str, spec: Spec, named: Container[str]) -> tuple[str, ...]:
     """Return the done jobs of the current generation that stay so when ``action`` derives ``spec`` from it."""
-    if action in (*WHOLE_SPECS, "rollback"):
+    if action in ("deploy", "restore", "rollback"):
         return ()
     pairs = ((state.services.get(name), spec.service(name)) for name in current_done_jobs(state))
     return tuple(

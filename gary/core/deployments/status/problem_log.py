@@ -35,6 +35,7 @@ class ProblemLog:
         may_wait = may_wait or bool(
             state.loopback_records and any(displaced(state, chain(*state.active_promises.values())))
         )
+        may_wait = may_wait or any(state.overrides.values())
         is_crashing = any(not each.is_over for each in state.crash_records)
         if not (self._logged or may_have_any or may_wait or state.address_users or state.data_findings or is_crashing):
             return

@@ -16,6 +16,7 @@ from gary.core.deployments.containers.crash_loops import crash_loop_of, untouche
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.drills.drill_records import last_drills
+from gary.core.deployments.generations.overrides import describe, unnoticed
 from gary.core.deployments.jobs.run_records import RunResult
 from gary.core.deployments.jobs.scheduled_runs import overdue_times, recent_runs
 from gary.core.deployments.networks.address_claims import forwarding_network, networks_in_order
@@ -135,7 +136,7 @@ def problems(
     ``relocations()``: the plan of ``gary rebalance``. ``room_of(node)``: the free resources of a node.
     """
     if state.is_shared_resource:
-        return list(_of_networks(state, view, ()))  # The applications that use it have the other problems.
+        return [*_of_networks(state, view, ()), *_of_overrides(state)]  # Its applications have the other problems.
     assignments = current_assignments(state, view).values()
     found = (
         *(of_version(node, version) for node, version in view.refused_members.items()),
@@ -159,6 +160,7 @@ def problems(
         *_of_jobs(state, view),
         *_of_updates(state),
         *(_of_secrets(state, view) if state.data_findings else ()),
+        *_of_overrides(state),
         *_of_spread(state, assignments, names, relocations),
         *_of_zones(state, view),
     )
@@ -623,6 +625,13 @@ def _of_jobs(state: State, view: ClusterView) -> Iterator[Problem]:
             has_logs = last.result is RunResult.FAILED
             fix = _read_logs(state, service.name) if has_logs else shell_command("run: gary status {}", state.name)
             yield Problem("", ProblemCode.JOB_FAILED, cause, fix, title, service.name)
+
+
+def _of_overrides(state: State) -> Iterator[Problem]:
+    for lost in unnoticed(state):
+        fix, title = "deploy the version that you want", f"a command for {state.name} was overridden"
+        item = f"{lost[0].loser.clock}-{lost[0].loser.author}"
+        yield Problem("", ProblemCode.COMMAND_OVERRIDDEN, describe(state, lost), fix, title, item)
 
 
 def _of_updates(state: State) -> Iterator[Problem]:

@@ -1,8 +1,6 @@
 """Automatic rollback: decide when a service whose update failed is rolled back, and to which spec. No IO.
 
-A rollback is an ordinary generation that a member writes. Its clock is the clock of the failed deploy plus the number
-of services that were rolled back. So both sides of a network partition compute the same clock, a rollback of more
-services wins over one of fewer, and any later deploy wins over all of them (see ``State.clock``).
+A rollback is an ordinary generation that a member writes. It loses against a concurrent deploy of that service.
 """
 
 from __future__ import annotations
@@ -23,12 +21,8 @@ from gary.spec import FailureAction, Service, Spec, SpecError
 
 @dataclass(frozen=True, slots=True)
 class RollbackPlan:
-    """A new generation that rolls back failed services, for this node to write.
+    """A ``spec`` that rolls back failed services, for this node to write. They come from the specs ``earlier``."""
 
-    If ``rollbacks`` is empty, it only merges the rollbacks that two sides of a network partition made separately.
-    """
-
-    generation: Generation
     spec: Spec
     rollbacks: tuple[Rollback, ...]
     earlier: tuple[Spec, ...]
@@ -36,16 +30,12 @@ class RollbackPlan:
 
 def rollback_plans(state: State, view: ClusterView) -> list[RollbackPlan]:
     """Return the rollback that this node must write now, then that of each service alone in case it is refused."""
-    if state.effective is None or not (state.updates.failed or state.updates.rolled_back):
-        return []
     own = (service for service in state.services.values() if _is_responsible(state, view, service))
     due, plans = tuple(filter(None, (due_rollback(state, view, service) for service in own))), []
-    for new in dict.fromkeys((due, *((each,) for each in due), ())):
-        every = (*state.updates.rolled_back.values(), *new)
-        clock = _origin(state).clock + len(every)
-        if clock > state.effective.clock and (spec := _restored(state, every)):
-            earlier = tuple(state.specs[before] for before in dict.fromkeys(each.before for each in every))
-            plans.append(RollbackPlan(Generation(state.effective.instance, clock, view.node), spec, new, earlier))
+    for new in dict.fromkeys((due, *((each,) for each in due))):
+        if new and (spec := _restored(state, new)):
+            earlier = tuple(state.specs[before] for before in dict.fromkeys(each.before for each in new))
+            plans.append(RollbackPlan(spec, new, earlier))
     return plans
 
 
@@ -75,7 +65,8 @@ def _is_responsible(state: State, view: ClusterView, service: Service) -> bool:
 def _origin(state: State) -> Generation:
     """Return the last generation that an operator deployed, ignoring automatic rollbacks."""
     assert state.effective is not None
-    return next((rollback.origin for rollback in state.updates.rolled_back.values()), state.effective)
+    origins = (rollback.origin for rollback in state.updates.rolled_back.values())
+    return next(origins, state.updates.last_change or state.effective)
 
 
 def _restored(state: State, rollbacks: Iterable[Rollback]) -> Spec | None:

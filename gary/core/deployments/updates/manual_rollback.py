@@ -8,7 +8,7 @@ from dataclasses import replace
 from gary import spec as specs
 from gary.core.deployments.containers.crash_loops import failed_services, unsteady_versions
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.generations.history import rollback_targets
+from gary.core.deployments.generations.history import head_of, rollback_targets
 from gary.core.deployments.generations.history_records import Outcome
 from gary.core.deployments.generations.releases import (
     Release,
@@ -52,12 +52,23 @@ def _candidates(state: State) -> Iterator[Release]:
         outcome, last = release_outcome(state, release), release[0]
         if last not in state.specs and outcome is Outcome.SUCCEEDED:
             return
-        if last not in state.specs or outcome is Outcome.FAILED:
+        if last not in state.specs or outcome is Outcome.FAILED or _has_missed_data(state, last):
             continue
         services = rolled_back(state, last).services
         is_change = services != tuple(state.services.values()) or automatic_rollbacks(state)
         if is_change and failed.isdisjoint(map(fingerprint, services)):
             yield release
+
+
+def _has_missed_data(state: State, generation: Generation) -> bool:
+    """Whether an earlier, concurrent generation has given a service other data, which this one would take away."""
+    own = head_of(state, generation).registers.writes
+    earlier = (
+        each
+        for before, each in state.registers.items()
+        if before.order < generation.order and before.instance not in state.removed
+    )
+    return any(write.turn > own[key].turn for each in earlier for key, write in each.writes.items() if key in own)
 
 
 def done_jobs(state: State, target: Generation) -> tuple[str, ...]:

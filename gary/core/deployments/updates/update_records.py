@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from functools import cached_property
 
+from gary.core.deployments.generations.history_records import AUTOMATIC, HistoryRecord
 from gary.model.identity import Generation, NodeId, Slot
 
 
@@ -59,6 +60,15 @@ class Updates:
     rollbacks: tuple[Rollback, ...]
     effective: Generation | None
     removed: frozenset[str]
+    history: Mapping[Generation, HistoryRecord]
+
+    @property
+    def last_change(self) -> Generation | None:
+        """The last generation of the current version that does more than continue another, if it has a record."""
+        changes = (each for each, record in self.history.items() if record.cause.action not in AUTOMATIC)
+        now = self.effective
+        own = (each for each in changes if now and each.is_same_version(now) and each.order <= now.order)
+        return max(own, key=lambda each: each.order, default=None)
 
     @cached_property
     def _by_place(self) -> Mapping[tuple[NodeId, Slot], UpdateStatus]:
@@ -91,5 +101,5 @@ class Updates:
         origin = max((item.origin for item in self.rollbacks), key=lambda item: item.order, default=None)
         if origin is None or self.effective is None or origin.instance != self.effective.instance:
             return {}
-        found = {item.service: item for item in self.rollbacks if item.origin == origin}
-        return found if self.effective.clock <= origin.clock + len(found) else {}
+        is_current = origin.is_same_version(self.effective) and (self.last_change or origin).order <= origin.order
+        return {item.service: item for item in self.rollbacks if is_current and item.origin == origin}

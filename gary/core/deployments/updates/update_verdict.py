@@ -94,6 +94,8 @@ def update_status_for(state: State, promise: Promise, *, has_crashed: bool) -> U
     if own is not None and own.generation == effective:
         return None if own.stage is UpdateStage.OVER else own
     before, service = _last_good(state, slot, last), state.services[service_of(slot)]
+    if before is None and own is not None and own.stage is not UpdateStage.OVER:
+        before = own.before  # A duplicate from the other side of a partition has the slot's last status.
     if before is None and state.versions.is_current(promise):
         return None
     if not is_monitored(state, service, is_restart=before is None and awaits_restart(state, promise)):

@@ -14,7 +14,6 @@ from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.promises import Promise
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.generations.generation_clocks import dated
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.replication.replicated_groups import replicated_slots
 from gary.core.deployments.scheduling.assignment import live_members
@@ -63,7 +62,7 @@ def record_home(
         if turn or is_released:
             take_home(here, state, draft, slot, written, turn)
         else:
-            since = dated(state, promise.generation).clock
+            since = state.dated(promise.generation).clock
             draft.settle(HomeRecord(node, slot, turn, since, written, here.cluster.display_name(node)))
     elif slot in replicated_slots(state):
         return  # Its group's home keeps the record.

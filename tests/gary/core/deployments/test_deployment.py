@@ -30,7 +30,7 @@ from gary.model.identity import Generation, NodeId, Slot
 from gary.runtime.base import Container, ContainerState, Labels, StartRequest
 from gary.spec import Mode, Mount, MountType, Partition, fingerprint
 from tests.gary.facts import G1, G2, G3, INSTANCE, A, B, C, D, promise, room, service, spec
-from tests.gary.members import ID, Member, epochs, group, later, talk
+from tests.gary.members import ID, Member, group, later, talk
 
 
 def with_empty_disk(member: Member, snapshot: bytes) -> Member:
@@ -462,46 +462,6 @@ def test_a_leaving_member_drops_its_document_once_when_the_last_peer_reports_hav
     leaving.deployment.sync.is_synced_with_all = False
     leaving.hear(B, Without(ID, has_left=False))
     assert leaving.left_deployments == [ID]
-
-
-# Superseded generations
-
-
-def deploy(member: Member, clock: int, replicas: int) -> None:
-    generation = Generation(INSTANCE, clock << 16, member.node)
-    member.write(lambda draft: draft.deploy(generation, spec(service(replicas=replicas), resilience=1)))
-
-
-@pytest.mark.parametrize("epoch", [0, 1], ids=["same epoch", "later epoch"])
-def test_a_node_logs_an_event_when_a_concurrent_deploy_supersedes_its_own(epoch: int) -> None:
-    members = group(A, B)
-    deploy(members[A], 2, 2)
-    members[A].deployment.evaluate(members[A].now)
-    deploy(members[B], 3, 2)
-    advance_to_epoch(members[B], epoch)
-    members[B].deployment.sync.compare(members[B].now)
-    talk(members)
-    assert epochs(members) == {epoch}
-    assert members[A].told == [
-        f"superseded: generation 2 was superseded by generation 3, deployed on {B[-2:]}, "
-        "a node that had not received it yet"
-    ]
-    assert members[B].told == []
-
-
-@pytest.mark.parametrize("epoch", [0, 1], ids=["same epoch", "later epoch"])
-def test_an_ordinary_update_logs_no_superseded_event(epoch: int) -> None:
-    members = group(A, B)
-    deploy(members[A], 2, 2)
-    talk(members)
-    advance_to_epoch(members[A], epoch)
-    talk(members)
-    deploy(members[B], 3, 2)
-    talk(members)
-    later(members, 0.0)
-    assert epochs(members) == {epoch}
-    assert members[A].document.state.effective == members[B].document.state.effective
-    assert [event for event in (*members[A].told, *members[B].told) if not event.startswith("promise:")] == []
 
 
 # An unreachable engine

@@ -1,4 +1,4 @@
-"""Tests of automatic rollbacks across partitions, later deploys and epochs, and of start-first warnings."""
+"""Tests of automatic rollbacks across members and epochs, and of start-first warnings."""
 
 from __future__ import annotations
 
@@ -16,15 +16,14 @@ from gary.core.deployments.generations.history import ROLLBACKS_KEPT
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.updates.automatic_rollback import RollbackPlan, rollback_plans
 from gary.core.deployments.updates.update_records import UpdateStage, UpdateStatus
-from gary.model.identity import Generation, NodeId, next_clock
+from gary.model.identity import Generation, NodeId
 from gary.spec import FailureAction, Mount, MountType, Order, Port, Update
-from tests.gary.facts import G1, G2, INSTANCE, A, B, C, Copy, promise, service, spec, state, view
+from tests.gary.facts import G1, G2, A, B, C, Copy, promise, service, spec, state, view
 
 ROLL_BACK = Update(failure_action=FailureAction.ROLLBACK)
 NAMES = ("api", "web", "worker")
 OLD = spec(*(service(name, image="old") for name in NAMES))
 NEW = spec(*(service(name, image="new", update=ROLL_BACK, replicas=2) for name in NAMES))
-failures = st.lists(st.sampled_from(NAMES), unique=True, min_size=1)
 
 
 def failure(node: NodeId, name: str, generation: Generation = G2) -> UpdateStatus:
@@ -33,46 +32,6 @@ def failure(node: NodeId, name: str, generation: Generation = G2) -> UpdateStatu
 
 def rollback_plan(doc_state: State, seen: ClusterView) -> RollbackPlan | None:
     return next(iter(rollback_plans(doc_state, seen)), None)
-
-
-def decided(doc_state: State, node: NodeId) -> State:
-    due = rollback_plan(doc_state, view(node))
-    if due is None:
-        return doc_state
-    return replace(
-        doc_state, specs={**doc_state.specs, due.generation: due.spec}, rollbacks=(*doc_state.rollbacks, *due.rollbacks)
-    )
-
-
-def side(node: NodeId, names: list[str]) -> State:
-    """Return the state of a partition in which the named services have failed on ``node``, one after the other."""
-    doc_state = state(specs={G1: OLD, G2: NEW})
-    for name in names:
-        assert doc_state.effective is not None
-        doc_state = decided(
-            replace(doc_state, trials=(*doc_state.trials, failure(node, name, doc_state.effective))), node
-        )
-    return doc_state
-
-
-@given(failures, failures)
-def test_rollbacks_from_both_partitions_apply_after_they_merge(here: list[str], there: list[str]) -> None:
-    one, other = side(A, here), side(B, there)
-    met = decided(state(specs={**one.specs, **other.specs}, rollbacks=one.rollbacks + other.rollbacks), C)
-    assert (
-        {name for name in NAMES if met.services[name].image == "old"}
-        == {*here, *there}
-        == met.updates.rolled_back.keys()
-    )
-    assert {kept.replicas for kept in met.services.values()} == {2}
-    assert rollback_plan(met, view(A)) is None
-
-
-@given(failures)
-def test_a_later_deploy_wins_over_a_concurrent_rollback_even_with_a_slow_clock(names: list[str]) -> None:
-    later, back = Generation(INSTANCE, next_clock(0.0, side(A, []).clock), A), side(B, names)
-    met = decided(replace(back, specs={**back.specs, later: NEW}), B)
-    assert (met.effective, met.updates.rolled_back) == (later, {})
 
 
 def test_other_members_roll_back_only_if_the_node_that_saw_the_failure_is_down() -> None:

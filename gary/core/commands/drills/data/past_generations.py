@@ -11,7 +11,6 @@ from dataclasses import replace
 
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations import history, releases
-from gary.core.deployments.generations.generation_clocks import dated
 from gary.core.deployments.jobs.restored_jobs import completed_jobs
 from gary.core.deployments.updates.manual_rollback import done_jobs
 from gary.core.replication.failover.records import Snapshot
@@ -45,7 +44,7 @@ def jobs_before(
     state: State, generation: Generation, snapshot: Snapshot, job_starts: Sequence[tuple[str, float]]
 ) -> set[str]:
     """Return the jobs that have completed in ``generation``, except those that it started after ``snapshot``."""
-    later = (dated(state, each) for each in releases.generations(state) if each.order > generation.order)
+    later = (state.dated(each) for each in releases.generations(state) if each.order > generation.order)
     ended_s = min(((each.clock >> 16) / 1000 for each in later), default=math.inf)
     completed = completed_jobs(state) if generation == state.effective else done_jobs(state, generation)
     return set(completed) - {job for job, at_s in job_starts if snapshot.taken_s < at_s < ended_s}
