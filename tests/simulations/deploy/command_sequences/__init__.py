@@ -1,0 +1,1 @@
+"""Sequences of commands on different hosts. ``oracle`` has the rules, and ``sequence`` the steps."""
