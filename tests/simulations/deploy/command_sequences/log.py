@@ -167,7 +167,7 @@ class CommandLog:
             if may_create or len(command.writes["db.volume"] | before["db.volume"]) > 1:
                 command.writes["restored"] = EITHER
             else:
-                del command.writes["db.volume"]
+                command.writes["db.volume"] = set()
         if attempt.is_unsaved:
             command.writes = {}
 

@@ -5,7 +5,7 @@ A *setting* is one thing that a user can ask for, such as ``web.replicas``. Its 
 1. A setting has a value that a command wrote, and no other command that wrote the setting had seen that one.
 2. All that a command with exit code 0 asked for is in effect, was replaced by one that had seen it, or is reported.
 3. A command is reported as overridden only if it had a rival: one for the same setting, and neither saw the other.
-4. Only a command that changes a service's volume writes it. So by rule 1, no other takes the service back to old data.
+4. A command that keeps a service's volume writes no value for it. So by rule 1, it cannot go back to old data.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class Command:
 
 def values(setting: str, seen: Collection[Command], maybe_seen: Collection[Command]) -> set[object]:
     """Return the values that ``setting`` may have on a host with this knowledge."""
-    replaced = {old for new in seen if new.has_succeeded and setting in new.writes for old in new.seen}
+    replaced = {old for new in seen if new.has_succeeded and new.writes.get(setting) for old in new.seen}
     return {value for each in maybe_seen if each not in replaced for value in each.writes.get(setting, ())}
 
 
