@@ -169,7 +169,7 @@ async def _hosts(change: _Change, spec: Spec) -> None:
 
 
 async def _databases_in_containers(change: _Change, spec: Spec) -> None:
-    """A restore, and a restart with ``--recreate``, are asked to replace containers."""
+    """A restore and a restart call ``check_containers_stay`` themselves."""
     if change.state.spec and change.is_edit(ops.SCALE) and not change.has_flag("new_data"):
         check_databases_stay(change.state, spec, change.here.cluster.display_name)
 
