@@ -137,9 +137,11 @@ class CommandLog:
             for other in set(self._attempts) - unsaved.after:
                 other.command.maybe_seen.add(unsaved.command)
         # A removal is only for the application that its host had. One that another host has created anew stays.
+        commands = [each.command for each in self._attempts]
         for creation in (each.command for each in self._attempts if each.reply.get("created") and each.stamp):
-            removals = (each.command for each in self._attempts if each.action == "remove")
-            creation.maybe_seen |= {each for each in removals if creation not in each.seen}
+            removals = {a.command for a in self._attempts if a.action == "remove" and creation not in a.command.seen}
+            for each in (each for each in commands if each is creation or creation in each.seen):
+                each.maybe_seen |= removals
 
     def _commands_in(self, stamps: Iterable[str]) -> _Knowledge:
         known, earlier = [self._known[stamp] for stamp in stamps if stamp in self._known], set(self._earlier)
