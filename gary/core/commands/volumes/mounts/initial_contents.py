@@ -249,6 +249,11 @@ def _check_all_hosts_replied(spec: Spec, fresh: Mapping[str, Mount], found: Path
             raise CommandError(ErrorCode.UNAVAILABLE, message, hint)
 
 
+def _is_unpacked(mount: Mount) -> bool:
+    """Whether the client only asks what it must pack. Hosts compare nothing until they know the archive's size."""
+    return mount.payload is None and mount.imprint.startswith(TREE)
+
+
 def _has_other_data(mount: Mount, imprint: str) -> bool:
     """Whether a host's content hash ``imprint`` shows data that is not empty and may differ from the upload."""
     return imprint == UNKNOWN or imprint not in ("", EMPTY, mount.imprint)
@@ -325,8 +330,8 @@ def _check_one_choice(
     ``ranked``: the slots whose home only ``_data_rank`` has chosen.
     """
     assert state.spec is not None
-    if mount.payload is None and mount.imprint.startswith(TREE):
-        return  # The client only asks what it must pack. Hosts compare nothing until they know the archive's size.
+    if _is_unpacked(mount):
+        return
     names = {service_of(slot) for slot in state.current_replicas if state.data.has_data(slot)}
     services = [state.services[name] for name in sorted(names) if writes(state.services[name], mount.beside)]
     imprints = found.imprints.get(mount.beside, {})
@@ -380,7 +385,11 @@ def _report_new_mount(state: State, mount: Mount, found: PathSearchResult, hosts
         plan.notes.append(
             f"{path} reuses the data that an earlier deployment with this name left at {mount.source}{proviso}"
         )
-        if mount.imprint.startswith((FILE, TREE)) and own and mount.beside not in found.unedited:
+        if (
+            mount.imprint.startswith((FILE, TREE))
+            and own
+            and not (_is_unpacked(mount) or mount.beside in found.unedited)
+        ):
             _check_is_data(state, mount, hosts.named(own))
         return
     users = slots_writing(state, mount, plan.homes)
