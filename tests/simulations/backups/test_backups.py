@@ -314,6 +314,8 @@ def test_nothing_starts_while_the_repository_fails_even_after_another_deploy() -
     new.until(lambda: new.status()["restore"]["failures"])
     new.cluster.answer(new.member, "deploy", {"spec": to_json(shop(DB, replace(WEB, replicas=2)))})
     assert new.cluster.deploy(new.member, replace(shop(), backup=None)).error is not None
+    elsewhere = shop(replace(DB, mounts=(replace(VOLUME, source="other"),)), WEB)
+    assert "cannot take data from db: the restore" in str(new.cluster.deploy(new.member, elsewhere).error)
     new.cluster.run(10.0)
     heads = new.member.agent.gauges()["documents_changes"]
     new.cluster.run(100.0)

@@ -11,8 +11,9 @@ from gary.core.deployments.scheduling.assignment import assignment_of
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.volumes.home_records import release
 from gary.model.errors import CommandError, ErrorCode
-from gary.model.identity import NodeId, Slot
-from gary.spec import Spec, has_home
+from gary.model.identity import NodeId, Slot, service_of
+from gary.spec import Service, Spec, has_home
+from gary.spec.host_data import source_of, written_data
 from gary.spec.replication_faults import replication_faults, with_groups
 from gary.spec.repositories import Backend, backend_of, repository, restore_source
 
@@ -43,7 +44,17 @@ def with_unfinished_restore(state: State, spec: Spec) -> Spec:
         message = f"cannot change the backup repository: the restore of {next(iter(pending))} is not finished"
         hint = f"deploy with the repository {state.spec.backup.repository}, or give up the restore with 'gary remove'"
         raise CommandError(ErrorCode.CONFLICT, message, hint)
+    for slot in pending:
+        old, new = state.services[service_of(slot)], spec.service(service_of(slot))
+        if new is not None and (dropped := _data_names(old) - _data_names(new)):
+            message = f"cannot take {min(dropped)} from {new.name}: the restore of {slot} is not finished"
+            raise CommandError(ErrorCode.CONFLICT, message, "wait for it, or give it up with 'gary remove'")
     return replace(spec, restore=restore_of(state))
+
+
+def _data_names(service: Service) -> set[str]:
+    """The agent has not yet chosen where a relative path of the new spec is on its host."""
+    return {mount.beside or source_of(mount) or mount.target for mount in written_data(service)}
 
 
 def with_present_groups(state: State, spec: Spec) -> Spec:
