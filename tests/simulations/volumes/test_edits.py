@@ -290,8 +290,8 @@ def test_a_replicated_directory_gets_edits_also_after_a_failover_until_it_is_wri
     it.up(edited("tree:3", "web2"))
     assert list(live().values()) == ["tree:3"]
     live().update(dict.fromkeys(live(), "tree:written"))
-    answer = it.up(edited("tree:4", "web2"))
-    assert (answer["generation"], answer["kept_mounts"]) == (3, ["site"])
+    before, answer = web(), it.up(edited("tree:4", "web2"))
+    assert (web(), answer["kept_mounts"]) == (before, ["site"])
     # The snapshot from before the update names the earlier version, so a restore needs exactly that one.
     it.ask("rollback")
     assert it.cluster.run_until(lambda: it.becomes_whole() and fingerprint(web()) == earlier, 30.0, 1.0)
