@@ -59,7 +59,7 @@ def test_a_row_that_disappears_without_a_restore_is_noticed() -> None:
 
 
 BUGS = {
-    "no command is overridden": (registers, "_overridden", lambda *_: (), "lost in silence"),
+    "no command is overridden": (registers, "_rivals", lambda *_: (), "lost in silence"),
     "a loser is no problem": (problems, "_of_overrides", lambda _: (), "lost in silence"),
     "one head wins whole": (registers, "_winner", lambda heads, key: heads[0], "nothing has replaced|no rival"),
     "new volumes have no priority": (registers, "_turn", lambda *_: 0, "db.volume is v\\d+, but"),

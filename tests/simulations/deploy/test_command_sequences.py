@@ -14,7 +14,7 @@ import pytest
 
 from tests.simulations.deploy.command_sequences.random_steps import RandomSteps
 
-CI_SEEDS = (3, 4, 6, 8)
+CI_SEEDS = (3, 14, 20, 23)
 SOAK_SEEDS = range(2000)
 BATCH_SIZE = 50
 
