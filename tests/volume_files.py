@@ -161,7 +161,7 @@ def _toggle_mount_of_queue(file: File) -> Iterator[File]:
         yield from (file.with_mount(QUEUE, volume), file.without_mount(QUEUE, volume))
 
 
-_EDITS: tuple[Callable[[File], Iterator[File]], ...] = (
+EDITS: tuple[Callable[[File], Iterator[File]], ...] = (
     _move_mount,
     _toggle_replication,
     _add_writer,
@@ -176,7 +176,7 @@ _EDITS: tuple[Callable[[File], Iterator[File]], ...] = (
 )
 
 
-def _is_allowed(old: File, new: File) -> bool:
+def is_allowed(old: File, new: File) -> bool:
     before, after = ([service for service, mount in file.mounts() if mount == ANONYMOUS] for file in (old, new))
     return bool(new.services.keys() - {QUEUE}) and after == before
 
@@ -196,6 +196,6 @@ def first_files(draw: st.DrawFn) -> File:
 def edited(draw: st.DrawFn, file: File) -> File:
     """Draw the result of up to three edits of ``file``."""
     for _ in range(draw(st.sampled_from((1, 1, 2, 3)))):
-        results = [new for new in draw(st.sampled_from(_EDITS))(file) if new != file and _is_allowed(file, new)]
+        results = [new for new in draw(st.sampled_from(EDITS))(file) if new != file and is_allowed(file, new)]
         file = draw(st.sampled_from(results or [file]))
     return file
