@@ -28,6 +28,10 @@ class Drill:
     def name(self) -> str:
         return drill_name(self.original)
 
+    @property
+    def prefix(self) -> str:
+        return f"{self.token}-"
+
 
 def digest(text: str) -> str:
     return hashlib.blake2b(text.encode(), digest_size=16).hexdigest()

@@ -27,9 +27,9 @@ def exposed_services(spec: Spec) -> list[str]:
 
 
 def path_prefix(drill: Drill) -> str:
-    return f"{application_directory(drill.name)}/{drill.token}-"
+    return f"{application_directory(drill.name)}/{drill.prefix}"
 
 
 def owns(drill: Drill, name: str) -> bool:
     """Whether the host path, or the volume with this name in the engine, is the drill's."""
-    return name.startswith((path_prefix(drill), f"{drill.name}_{drill.token}-")) and ".." not in name.split("/")
+    return name.startswith((path_prefix(drill), f"{drill.name}_{drill.prefix}")) and ".." not in name.split("/")

@@ -17,9 +17,9 @@ from gary.core.commands.containers.container_streams import find_replica
 from gary.core.commands.containers.logs import slots_with_logs
 from gary.core.commands.deploy.scale import checked_scale
 from gary.core.commands.dispatch import NEED_ALL_MEMBERS
-from gary.core.commands.drill_guard import check_applies
 from gary.core.commands.drills.data.hosts import able_hosts
 from gary.core.commands.drills.operation import name_users
+from gary.core.commands.isolation_guard import check_applies
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import check_no_member_is_refused, check_not_expelled
 from gary.core.commands.replies import job_json
@@ -80,7 +80,7 @@ def _is_admitted(here: CommandedNode, command: Command, deployment: Deployment, 
         grant = here.key_access.grant(command.operator, state)
         if grant is None or grant.role < operation.least_role():
             return False
-    if state.drill and not _passes(check_applies, trial, state.drill):
+    if state.original and not _passes(check_applies, trial, state):
         return False
     return operation not in NEED_ALL_MEMBERS or (
         _passes(check_not_expelled, here) and _passes(check_no_member_is_refused, here, deployment)

@@ -74,10 +74,10 @@ class Commands:
         """Validate the arguments of a permitted command, and return the reply of its handler."""
         operation, name = command.operation, command.operation.handler_for(caller)
         assert name is not None
-        if deployment is not None and deployment.state.drill:
-            from gary.core.commands.drill_guard import check_applies
+        if deployment is not None and deployment.state.original:
+            from gary.core.commands.isolation_guard import check_applies
 
-            check_applies(command, deployment.state.drill)
+            check_applies(command, deployment.state)
         arguments = {**command.arguments, **_valid(operation.fields, command.arguments)}
         command = replace(command, arguments=arguments)
         if deployment is not None and operation in _NEED_NEWEST_DOCUMENT:

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from gary.core.access.trust.keys import KeyPair
-from gary.core.drills.isolation import isolate
+from gary.core.isolation.isolated_spec import isolate
 from gary.model.errors import CommandError, error_in
 from gary.protocol import operations as ops
 from gary.runtime.memory import Behaviour
@@ -56,7 +56,7 @@ class Kept:
     def assert_isolated(self):
         assert self.cluster.run_until(lambda: is_whole(self.cluster, self.host, NAME), 30.0, 0.5), self.ask("status")
         (state,) = self.states().values()
-        assert isolate(state.spec, state.drill).spec.services == state.spec.services
+        assert isolate(state.spec, NAME, state.drill).spec.services == state.spec.services
         assert all(network == Network(network.name, internal=True) for network in state.spec.networks)
         return state
 
@@ -74,7 +74,7 @@ def test_every_change_leaves_a_drill_isolated_on_its_data():
     services, edge = (Service("vpn", "img", network_mode="host"), web), Network("edge", external_name="edge")
     upgrade = replace(kept.spec, name=NAME, services=services, networks=(edge,))
     answer = deployed(cluster, kept.host, upgrade)
-    assert answer["warnings"] == ["vpn is left out: it needs access to its host (network_mode: host)"]
+    assert answer["warnings"] == ["vpn is left out, because it needs access to its host (network_mode: host)"]
     assert kept.assert_isolated().services["web"].mounts[0] == before.services["web"].mounts[0]
     assert "edge" not in [each.name for each in kept.host.agent.deployments.values()]
     assert deployed(cluster, kept.host, upgrade)["generation"] == answer["generation"]

@@ -45,9 +45,6 @@ async def read_request(here: CommandedNode, command: Command, deployment: Deploy
     check_not_on_hold(here, f"run {name}")
     spec, networks = state.spec, tuple[Network, ...]()
     if spec is not None and command["spec"] is not None:
-        if state.original and not state.drill:
-            message = f"cannot run {name} from a file: {state.name} is an isolated copy of {state.original}"
-            raise CommandError(ErrorCode.REFUSED, message, "run one of its services, or first deploy a file for it")
         given = with_versions_of([spec], parse_spec(command, deployment), partial(here.random_hex, VERSION_SIZE_BYTES))
         given = with_planned_sources(here, command, state, given)
         # The file's other services are not used, so they need no permission.

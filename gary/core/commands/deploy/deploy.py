@@ -27,7 +27,6 @@ from gary.model.errors import CommandError, ErrorCode
 from gary.protocol import operations as ops
 from gary.spec import Spec
 from gary.spec.hostnames import stated_hostnames, without_hostnames
-from gary.spec.isolation import is_isolated
 from gary.spec.restarts import MARK_SIZE_BYTES
 
 if TYPE_CHECKING:
@@ -70,14 +69,13 @@ async def deploy_spec(here: CommandedNode, command: Command, spec: Spec, granted
         from gary.core.commands.deploy.selected_services import with_other_services
 
         spec = with_other_services(here, command, _state_of(here, spec.name), spec)
-    warnings = [] if is_restore else _check_secrets_of_copy(_state_of(here, spec.name), spec, command)
-    if (drill := _drill_to_deploy(here, spec.name, granted)) is not None:
-        from gary.core.commands.deploy.to_drill import deploy_to_drill
-
-        answer = await deploy_to_drill(here, command, drill, spec, hostnames)
-        return {**answer, "warnings": [*answer["warnings"], *warnings]}
-    _check_network_keys_included(spec, command)
     check_values_included(spec)
+    notes, warnings = list[str](), list[str]()
+    if (state := _state_of(here, spec.name)).original:
+        from gary.core.commands.deploy.isolated_deploy import prepare
+
+        spec, notes, warnings = prepare(state, command, spec)
+    _check_network_keys_included(spec, command)
     deployment = still_to_deploy(here, spec.name, granted)
     take_over = None
     if is_restore:  # Its mounts were planned when it was first deployed.
@@ -88,10 +86,12 @@ async def deploy_spec(here: CommandedNode, command: Command, spec: Spec, granted
         check_letter_case(spec, [room for node in here.cluster.alive if (room := here.cluster.room(node))])
         await check_deploy_may_create_data(here, command, spec)
         spec, seeding, take_over = await plan_data(here, spec, granted, command)
+    seeding.notes += notes
+    seeding.warnings += warnings
 
     async def store(command: Command) -> tuple[Spec, DeployReply]:
         deployment = still_to_deploy(here, spec.name, granted)
-        if deployment is not None and deployment.state.drill:
+        if deployment is not None and deployment.state.drill and not spec.drill:
             raise CommandError(ErrorCode.NAME_TAKEN, f"the name {spec.name!r} was just taken by a drill")
         whole = with_carried_over(here, State() if deployment is None else deployment.state, spec)
         if deployment is None:
@@ -110,25 +110,15 @@ async def deploy_spec(here: CommandedNode, command: Command, spec: Spec, granted
     spec, answer = await store(command)
     if command.has_flag("take_over"):
         answer["take_over"] = None if take_over is None else take_over.to_json()
+    if spec.drill:
+        answer["is_drill"] = True
     if answer["created"] and spec.backup is not None and not is_restore:
         from gary.core.commands.deploy.backup_check import backup_warnings
 
         answer["warnings"] += await backup_warnings(here, spec.name, spec.backup)
     if not is_restore:
-        answer["warnings"] += warnings + await host_warnings(here, spec, id)
+        answer["warnings"] += await host_warnings(here, spec, id)
     return answer
-
-
-def _check_secrets_of_copy(state: State, spec: Spec, command: Command) -> list[str]:
-    if not is_isolated(state.spec):
-        return []
-    from gary.core.commands.deploy.duplicate_secrets import check_secrets
-
-    return check_secrets(state, spec, command.arguments.get("secrets") or {})
-
-
-def _drill_to_deploy(here: CommandedNode, name: str, granted: Deployment | None) -> Deployment | None:
-    return still_to_deploy(here, name, granted) if _state_of(here, name).drill else None
 
 
 def _check_network_keys_included(spec: Spec, command: Command) -> None:

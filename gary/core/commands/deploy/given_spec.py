@@ -48,7 +48,7 @@ def limited(here: CommandedNode, command: Command, deployment: Deployment | None
 
         spec = confined(here, command, state, spec)
     if state.drill:
-        from gary.core.commands.drill_guard import isolated_change
+        from gary.core.commands.isolation_guard import isolated_change
 
         return isolated_change(state, command, spec).spec
     if spec.drill:

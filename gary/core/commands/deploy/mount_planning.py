@@ -59,6 +59,9 @@ async def plan_data(
 ) -> tuple[Spec, MountPlan, TakeOverPlan | None]:
     """Plan the mounts, first those of data that other applications use too."""
     id, deployment, seeding = here.enrolment.id_of(spec.name), still_to_deploy(here, spec.name, granted), MountPlan()
+    if spec.drill:  # It uses only its own data, which stays on its host.
+        spec = await plan_mounts(here, spec, deployment, command, seeding, None, found=PathSearchResult())
+        return spec, replace(seeding, notes=[], warnings=[]), None
     # A key with the role deploy neither gets the data of another application nor learns of it.
     if command.is_confined or not named_data(spec):
         return await _plan_own_data(here, spec, granted, command, seeding)

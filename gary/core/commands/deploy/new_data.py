@@ -23,6 +23,8 @@ async def check_deploy_may_create_data(
     """``with_image_volumes``: the services whose image declares a volume, or may do so. Raises ``CommandError``."""
     id = here.enrolment.id_of(spec.name)
     deployment = held(here, id)
+    if spec.drill:  # No other host has its data.
+        return
     if deployment is not None and _services_with_new_data(deployment.state, spec, with_image_volumes):
         await wait_for_sync(here, deployment)
     state = State() if deployment is None else deployment.state

@@ -12,6 +12,7 @@ from dataclasses import replace
 
 from gary import spec as specs
 from gary.core.commands.command import Command
+from gary.core.commands.isolation_guard import check_applies
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.volumes.mounts.application_directory import with_planned_sources
@@ -31,9 +32,8 @@ from gary.text.shell_commands import shell_command
 def with_other_services(here: CommandedNode, command: Command, state: State, given: Spec) -> Spec:
     """Return the selected services of ``given`` and the rest of the deployed spec. Raises ``CommandError``."""
     names = command["services"]
-    if state.original and not state.drill:
-        cause = f"{state.name} is an isolated copy of {state.original}, and its first deploy must have all services"
-        raise _refusal(names, cause)
+    if state.original:
+        check_applies(command, state)
     if unknown := [name for name in names if given.service(name) is None]:
         raise CommandError(ErrorCode.BAD_REQUEST, f"invalid command: the spec has no service {unknown[0]!r:.80}")
     others = {name: service for name, service in state.services.items() if name not in names}

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from gary.core.commands.command import Command
 from gary.core.commands.deploy.generations import DURABLE_WAIT_S, first_document, store_new
 from gary.core.commands.deploy.spec_checks import check_spec
-from gary.core.commands.drill_guard import checked_isolation
+from gary.core.commands.isolation_guard import checked_isolation
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.volumes.mounts.initial_contents import MountPlan
 from gary.core.deployments.deployment import Deployment

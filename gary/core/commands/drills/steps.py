@@ -16,7 +16,7 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.replies.job_json import has_completed
 from gary.core.deployments.deployment import Deployment
-from gary.core.drills.isolation import Isolated, isolate
+from gary.core.isolation.isolated_spec import Isolated, isolate
 from gary.core.tasks import TaskFailed
 from gary.model.identity import service_of
 from gary.protocol import operations as ops
@@ -97,7 +97,7 @@ class DrillSteps:
         self.report["data_age_s"] = round(source.age_s)
 
     def _isolate(self) -> Isolated:
-        isolated, report = isolate(self._source.spec, self._drill), self.report
+        isolated, report = isolate(self._source.spec, self._drill.name, self._drill), self.report
         report["left_out"] = [
             {"service": each.service, "reason": each.reason, "has_data": each.has_data} for each in isolated.left_out
         ]

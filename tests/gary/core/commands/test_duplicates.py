@@ -13,7 +13,7 @@ from gary.spec import Backup, BackupPart, MountType, Network, PartKind, Restore,
 from gary.spec.host_data import written_data
 from gary.spec.isolation import is_isolated
 from gary.spec.repositories import secret_file
-from tests.gary.core.drills.test_drill_isolation import RESET, bind, service, services, volume
+from tests.gary.core.isolation.test_isolated_spec import RESET, bind, service, services, volume
 
 SETTINGS = Backup("/backups", secret_file("backup", external="backup", value=b"x"), "0 3 * * *", Retention(last=1))
 PLACEMENT = {"mode", "spread", "replicas_per_node_max"}

@@ -20,7 +20,6 @@ from gary.core.backups.planning import plan_parts
 from gary.core.commands.backup_choice import backup_settings, describe_backup, read_backup
 from gary.core.commands.command import failing_as
 from gary.core.commands.drills.data.past_generations import jobs_before, state_at
-from gary.core.commands.drills.data.renaming import renamed_mount, renamed_parts
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.replication.survey import STATUS_HINT, hosts_of, survey_held
 from gary.core.deployments.backups import restores
@@ -35,12 +34,13 @@ from gary.core.deployments.volumes.data_mounts import data_mounts, omitted_mount
 from gary.core.deployments.volumes.data_moves import services_of
 from gary.core.deployments.volumes.home_nodes import home_of
 from gary.core.deployments.volumes.mount_places import data_of
-from gary.core.drills.isolation import Isolated
 from gary.core.images.artifacts import needed_to_run
 from gary.core.images.io_requests import Fetch, Find
 from gary.core.io.backup_requests import Access, RestoreContent, RestoreData
 from gary.core.io.data_requests import DataOwner, FindData
 from gary.core.io.drill_requests import CopyFromSnapshots
+from gary.core.isolation.isolated_spec import Isolated
+from gary.core.isolation.renamed_data import renamed_mount, renamed_parts
 from gary.core.replication.failover.protocol import Position
 from gary.core.replication.failover.records import name_of, short_id
 from gary.core.tasks import TaskFailed

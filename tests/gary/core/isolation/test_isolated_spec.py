@@ -7,8 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.core.deployments.volumes.mount_places import place_of
-from gary.core.drills.isolation import KEPT, LeftOut, isolate
 from gary.core.host.host_policy import host_use
+from gary.core.isolation.isolated_spec import KEPT, LeftOut, isolate
 from gary.spec import Constraint, Mount, MountType, Network, Partition, Payload, Service, Spec, decode, encode
 from gary.spec.drills import Drill, drill_name
 from gary.spec.host_data import written_data
@@ -44,7 +44,7 @@ def service(name, *mounts, **more):
 
 
 def isolated(*services):
-    return isolate(Spec("shop", services), DRILL)
+    return isolate(Spec("shop", services), DRILL.name, DRILL)
 
 
 MOUNTS = [
@@ -81,9 +81,9 @@ def test_each_field_has_a_decision():
 @given(st.tuples(services("db"), services("db-2"), services("vpn")))
 def test_an_isolated_spec_reaches_nothing_of_others_and_stays_as_it_is(original):
     networks = Network("back", subnet="172.20.0.0/24"), Network("front", external_name="proxy", key="key")
-    spec = isolate(Spec("shop", original, networks=networks), DRILL).spec
+    spec = isolate(Spec("shop", original, networks=networks), DRILL.name, DRILL).spec
     stored = decode(encode(spec))
-    assert isolate(stored, DRILL).spec == stored
+    assert isolate(stored, DRILL.name, DRILL).spec == stored
     assert (len(stored.services), stored.drill) == (len(spec.services), DRILL)
     assert is_isolated(stored) or not stored.services
     for each in spec.services:

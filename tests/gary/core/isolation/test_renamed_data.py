@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from gary.core.commands.drills.data.renaming import RenamedParts, renamed_parts
-from gary.core.drills.isolation import isolate
+from gary.core.isolation.isolated_spec import isolate
+from gary.core.isolation.renamed_data import RenamedParts, renamed_parts
 from gary.spec import BackupPart, Mount, MountType, Partition, PartKind, Service, Spec
 from gary.spec.drills import Drill
 from gary.spec.isolation import owns
@@ -22,7 +22,7 @@ PATH = BackupPart(PartKind.PATH, "/srv/data", ("db/1",))
 
 def renamed(services: tuple[Service, ...], *parts: BackupPart) -> RenamedParts:
     spec = Spec("shop", services)
-    return renamed_parts(spec, isolate(spec, DRILL), parts)
+    return renamed_parts(spec, isolate(spec, DRILL.name, DRILL), parts)
 
 
 @pytest.mark.parametrize(
@@ -60,3 +60,19 @@ def test_data_without_a_place_is_named() -> None:
     assert (found.origins, found.left_out, len(found.notes)) == ({}, [], 1)
     found = renamed((replace(DB, replicas=2, partition=Partition.HEAL),), DATA, replace(DATA, slots=("db/2",)))
     assert (len(found.origins), found.left_out, len(found.notes)) == (1, [], 1)
+
+
+@pytest.mark.parametrize("drill", [DRILL, None])
+def test_data_is_lacking_unless_only_scheduled_jobs_write_it(drill: Drill | None) -> None:
+    job, part = replace(DB, name="job", schedule="0 3 * * *"), replace(DATA, slots=("job/1", "db/1"))
+
+    def lines(other: Service) -> tuple[list[str], int]:
+        spec = Spec("shop", (other, job))
+        found = renamed_parts(spec, isolate(spec, DRILL.name, drill), [part])
+        return found.left_out, len(found.notes)
+
+    assert lines(replace(DB, mounts=(replace(VOLUME, read_only=True),))) == ([], 1)
+    assert lines(replace(DB, privileged=True)) == (
+        ["db has data, but it needs access to its host (privileged: true)"],
+        0,
+    )

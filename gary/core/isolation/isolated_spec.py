@@ -1,24 +1,25 @@
-"""Turn the spec of an application into that of its drill, which can harm neither the original nor the outside.
+"""Turn the spec of an application into that of a second instance, which can harm neither the original nor the outside.
 
-A service is rebuilt from the fields in ``KEPT`` and those that ``cut_off`` rewrites. Every other field gets its
+A service is rebuilt from the fields in ``KEPT`` and those that ``_cut_off`` rewrites. Every other field gets its
 default, also one that is added later. A service that needs its host is left out. Isolating twice changes nothing.
+
+A duplicate is placed like its original, and its volumes have the names that a later deploy gives them. A drill differs
+in two ways: all of it runs on one host, and its data has names that no other data has.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
-from functools import partial
 from typing import Final
 
 from gary.core.deployments.networks.addresses import networks_of
-from gary.core.drills.own_mounts import OwnMounts
 from gary.core.host.host_policy import host_use
+from gary.core.isolation.own_mounts import OwnMounts
 from gary.model.identity import Slot, index_of, service_of
 from gary.spec.drills import Drill, digest
 from gary.spec.host_data import has_home, host_sources, is_anonymous, source_of, sources, written_data
-from gary.spec.isolation import owns, path_prefix
 from gary.spec.limits import HOST_NAME
 from gary.spec.model import (
     Alias,
@@ -48,6 +49,7 @@ KEPT: Final = (
     "docker_socket",  # It only lists the containers in the service's own networks.
 )
 """The fields of a service that stay as they are. ``_obstacle`` rules out the values that give access to the host."""
+_PLACEMENT: Final = ("mode", "constraints", "spread", "replicas_per_node_max")
 _KEPT_SETTINGS: Final = ("cpu_period", "cpu_quota", "mem_swappiness", "memswap_limit")
 
 
@@ -57,10 +59,13 @@ class LeftOut:
     reason: str
     has_data: bool
 
+    def __str__(self) -> str:
+        return f"{self.service} is left out, because {self.reason}"
+
 
 @dataclass(frozen=True, slots=True)
 class Isolated:
-    """``notes``: differences that may make the drill fail. ``renamed``: the replicas that became services."""
+    """``notes``: differences that may make the instance fail. ``renamed``: the replicas that became services."""
 
     spec: Spec
     left_out: tuple[LeftOut, ...]
@@ -68,49 +73,46 @@ class Isolated:
     renamed: Mapping[Slot, Slot]
 
     def slot(self, original: Slot) -> Slot:
-        """Return the drill's slot for one of the original, or an empty string. Its mounts have the same targets."""
+        """Return the instance's slot for one of the original, or an empty string. Its mounts have the same targets."""
         if (service := self.spec.service(service_of(original))) is None:
             return ""
         is_numbered = re.fullmatch(r"[0-9]{1,9}", index_of(original))
         return self.renamed.get(original, original if is_numbered else f"{service.name}/1")
 
 
-def isolate(spec: Spec, drill: Drill) -> Isolated:
-    """Return ``spec`` as ``drill`` runs it, possibly without any service. ``Spec.restore`` stays as it is."""
-    mounts = OwnMounts(spec.services, path_prefix(drill), f"{drill.token}-", partial(owns, drill))
-    reasons = left_out_services(spec, mounts)
+def isolate(spec: Spec, name: str, drill: Drill | None = None) -> Isolated:
+    """Return ``spec`` as the instance ``name`` runs it, possibly without any service. Its restore stays as it is."""
+    mounts = OwnMounts(spec, name, drill.prefix if drill else "")
+    reasons = _left_out_services(spec, mounts)
     kept = [each for each in spec.services if each.name not in reasons]
-    services, renamed, copies = list[Service](), dict[Slot, Slot](), _data_copies(spec, drill)
+    services, renamed, copies = list[Service](), dict[Slot, Slot](), _data_copies(spec, drill) if drill else {}
     for service in kept:
-        if (count := copies.get(service.name, 1)) == 1:
-            services.append(_isolated(service, drill, mounts, reasons, 1))
+        if drill is None or (count := copies.get(service.name, 1)) == 1:
+            services.append(_placed(_cut_off(service, mounts, reasons, 1), service, drill))
             continue
         for index in range(1, service.replicas + 1):
             copy = (index - 1) % count + 1
-            services.append(_isolated(_as_replica(spec, service, drill, index, copy), drill, mounts, reasons, copy))
-            renamed[f"{service.name}/{index}"] = f"{services[-1].name}/1"
-    isolated = replace(
-        with_own_networks(drill.name, services, partial(owns, drill)), resilience=1, restore=spec.restore, drill=drill
+            replica = _as_replica(spec, service, drill, index, copy)
+            services.append(_placed(_cut_off(replica, mounts, reasons, copy), service, drill))
+            renamed[f"{service.name}/{index}"] = f"{replica.name}/1"
+    networks = sorted({network for service in services for network in service.networks})
+    paths = sorted({path for service in services for path in host_sources(service) if mounts.is_own(path)})
+    isolated = Spec(
+        name,
+        tuple(sorted(services, key=lambda service: service.name)),
+        resilience=1 if drill else spec.resilience,
+        networks=tuple(Network(network, internal=True) for network in networks),
+        new_directories=tuple(NewDirectory(path, may_create=True) for path in paths),
+        restore=spec.restore,
+        drill=drill,
     )
     left_out = (LeftOut(s.name, reasons[s.name], _has_data(s)) for s in spec.services if s.name in reasons)
     notes = (note for service in kept for note in _notes(spec, service, mounts))
     return Isolated(isolated, tuple(left_out), tuple(notes), renamed)
 
 
-def with_own_networks(name: str, services: Sequence[Service], is_own: Callable[[str], bool]) -> Spec:
-    """Return the spec of ``services`` that are ``cut_off``. It may create its own host paths."""
-    networks = sorted({network for service in services for network in service.networks})
-    paths = sorted({path for service in services for path in host_sources(service) if is_own(path)})
-    return Spec(
-        name,
-        tuple(sorted(services, key=lambda service: service.name)),
-        networks=tuple(Network(network, internal=True) for network in networks),
-        new_directories=tuple(NewDirectory(path, may_create=True) for path in paths),
-    )
-
-
-def left_out_services(spec: Spec, mounts: OwnMounts) -> dict[str, str]:
-    """Return the services that cannot be ``cut_off``, each with the reason."""
+def _left_out_services(spec: Spec, mounts: OwnMounts) -> dict[str, str]:
+    """Return the services that cannot be cut off, each with the reason."""
     reasons = {each.name: reason for each in spec.services if (reason := _obstacle(spec, each, mounts))}
     for each in (each for each in spec.services if each.network_of in reasons):
         reasons.setdefault(each.name, f"it uses the network of {each.network_of}, which is left out")
@@ -147,12 +149,14 @@ def _has_data(service: Service) -> bool:
     )
 
 
-def _isolated(service: Service, drill: Drill, mounts: OwnMounts, left_out: Collection[str], copy: int) -> Service:
-    own = cut_off(service, mounts, left_out, copy)
-    return replace(own, constraints=(Constraint("node.id", True, drill.node),))
+def _placed(own: Service, original: Service, drill: Drill | None) -> Service:
+    if drill:
+        return replace(own, constraints=(Constraint("node.id", True, drill.node),))
+    partition = Partition.HOLD if original.replicate else original.partition
+    return replace(own, partition=partition, **{field: getattr(original, field) for field in _PLACEMENT})
 
 
-def cut_off(service: Service, mounts: OwnMounts, left_out: Collection[str], copy: int) -> Service:
+def _cut_off(service: Service, mounts: OwnMounts, left_out: Collection[str], copy: int) -> Service:
     """Return ``service`` without anything that the original also uses, and without its placement."""
     return Service(
         **{field: getattr(service, field) for field in KEPT},
@@ -174,7 +178,7 @@ def cut_off(service: Service, mounts: OwnMounts, left_out: Collection[str], copy
         security_opt=tuple(option for option in service.security_opt if option.startswith("no-new-privileges")),
         # The engine turns IPv6 off in private networks, and the rules that isolate them are for IPv4.
         sysctls=tuple(sysctl for sysctl in service.sysctls if "ipv6" not in sysctl[0]),
-        # A failover may need this host. So a drill has no reservations, and is killed first if memory runs out.
+        # A failover may need this host. So the instance reserves nothing, and is killed first if memory runs out.
         resources=replace(service.resources, reserve_cpus=0.0, reserve_memory_bytes=0),
         settings=(*(each for each in service.settings if each[0] in _KEPT_SETTINGS), ("oom_score_adj", 1000)),
     )
@@ -197,7 +201,7 @@ def _notes(spec: Spec, service: Service, mounts: OwnMounts) -> Iterator[str]:
             yield f"{mount.target} in {service.name} is empty, because {source_of(mount)} is not the application's data"
 
 
-# Replicas on one host share their volumes. So each replica with data of its own becomes a service.
+# Replicas on one host share their volumes. So in a drill, each replica with data of its own becomes a service.
 
 
 def _data_copies(spec: Spec, drill: Drill) -> dict[str, int]:

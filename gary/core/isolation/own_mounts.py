@@ -1,6 +1,6 @@
-"""Give each mount of a drill a source through which it can change nothing outside the drill.
+"""Give each mount of an isolated instance a source through which it can change nothing outside the instance.
 
-Every volume and every written path becomes the drill's own. Mounts that shared data still do. Other host paths stay
+Every volume and every written path becomes the instance's own. Mounts that shared data still do. Other host paths stay
 only if they are read-only. That does not close a socket, so the host also searches them before each start.
 """
 
@@ -8,14 +8,13 @@ from __future__ import annotations
 
 import posixpath
 import re
-from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import Final
 
 from gary.core.host.host_policy import normalised
-from gary.spec import Mount, MountType, Service
+from gary.spec import Mount, MountType, Spec
 from gary.spec.drills import digest
-from gary.spec.host_data import host_path_of, is_within, source_of, written_data
+from gary.spec.host_data import application_directory, host_path_of, is_within, source_of, written_data
 from gary.spec.limits import PROPAGATIONS
 
 _HOST_INTERFACE: Final = re.compile(
@@ -26,15 +25,16 @@ _HARMLESS_DEVICE: Final = re.compile(r"/dev/(?:null|zero|u?random)$")
 
 
 class OwnMounts:
-    """The mounts of a drill whose original has ``services``. Its own ``paths`` and ``volumes`` have these prefixes."""
+    """The mounts that the instance ``name`` gets for ``spec``. Its own volumes and paths begin with ``prefix``."""
 
-    def __init__(self, services: Iterable[Service], paths: str, volumes: str, owns: Callable[[str], bool]) -> None:
-        self._path_prefix, self._volume_prefix, self._owns = paths, volumes, owns
+    def __init__(self, spec: Spec, name: str, prefix: str) -> None:
+        self._path_prefix, self._volume_prefix = f"{application_directory(name)}/{prefix}", prefix
+        self._is_original = spec.name != name
         self._written: dict[str, str] = {}
         """The paths with data, each with a name that is the same in every checkout of the project."""
         self._volumes: dict[str, str] = {}
         """The Compose name of each volume. An explicit name may contain the name of the project."""
-        for service in services:
+        for service in spec.services:
             for mount in written_data(service):
                 if path := _path(mount):
                     self._written.setdefault(path, mount.beside or path)
@@ -42,10 +42,13 @@ class OwnMounts:
                 if mount.external_name and mount.source:
                     self._volumes.setdefault(mount.external_name, mount.source)
 
+    def is_own(self, path: str) -> bool:
+        return path.startswith(self._path_prefix) and ".." not in path.split("/")
+
     def obstacle(self, mount: Mount) -> str:
-        """Return why a drill cannot have ``mount``, or an empty string."""
+        """Return why the instance cannot have ``mount``, or an empty string."""
         path = _path(mount)
-        if not path or _is_uploaded(mount) or self._owns(path) or self._root(path) or _HARMLESS_DEVICE.match(path):
+        if not path or _is_uploaded(mount) or self._stays(path) or self._root(path) or _HARMLESS_DEVICE.match(path):
             return ""
         if _HOST_INTERFACE.match(path):
             return f"it mounts {path} of the host"
@@ -54,7 +57,7 @@ class OwnMounts:
         return ""
 
     def of(self, mount: Mount, copy: int) -> Mount:
-        """Return the drill's version of a mount without an ``obstacle``. Each ``copy`` has separate data."""
+        """Return the instance's version of a mount without an ``obstacle``. Each ``copy`` has separate data."""
         if mount.type is MountType.TMPFS:
             return mount
         if not (path := _path(mount)):
@@ -64,7 +67,7 @@ class OwnMounts:
             path = normalised(f"{path}/{normalised(mount.subpath)}")
             mount = Mount(MountType.BIND, path, mount.target, mount.read_only)
         flags = tuple(flag for flag in mount.flags if flag not in PROPAGATIONS)
-        if self._owns(path):
+        if self._stays(path):
             return replace(mount, source=path, flags=flags)
         if root := self._root(path):
             own = f"{self._path_prefix}{_entry(self._written[root], copy)}/{posixpath.relpath(path, root)}"
@@ -74,6 +77,10 @@ class OwnMounts:
         if _stays_on_host(mount):  # A flag could create or relabel the path.
             return Mount(MountType.BIND, path, mount.target, read_only=True)
         return self._volume(mount, _entry(mount.beside or path, 1), copy)
+
+    def _stays(self, path: str) -> bool:
+        """The original may mount any path, also one of the instance."""
+        return self.is_own(path) and not self._is_original
 
     def _root(self, path: str) -> str:
         return min((written for written in self._written if is_within(path, written)), key=len, default="")

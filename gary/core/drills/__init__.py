@@ -1,1 +1,0 @@
-"""What the instance of a drill may have of its original. No IO."""
