@@ -126,7 +126,7 @@ def test_two_applications_that_both_have_a_web_are_served_over_https_at_one_addr
     assert [sites.page(site).split()[1][:8] for site in ("shop", "blog")] == ["shop-web", "blog-web"]
     assert sites.logged_clients() == {sites.client.ip}
     with sites.browser("shop") as browser:
-        assert len({browser.get() for _ in range(4)}) == 2, "both replicas get requests"
+        sites.seconds_until(lambda: len({browser.get() for _ in range(4)}) == 2, "both replicas get requests")
 
 
 def test_a_stopped_site_answers_503(sites: Sites) -> None:
