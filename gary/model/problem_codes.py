@@ -156,7 +156,7 @@ class ProblemCode(StrEnum):
     """An update has failed or was rolled back. This ends with the next deploy."""
     COMMAND_OVERRIDDEN = "command_overridden"
     """A command has reported success, and then lost against a [concurrent one](updates.md#concurrent-commands). This
-    ends with the next deploy.
+    ends with the next command that sets the same thing.
     """
 
 

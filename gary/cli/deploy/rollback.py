@@ -52,8 +52,9 @@ def rollback(
     agent, app = client(context), app.lower()
     with progress_message(f"planning the rollback of {app}"):
         plan = agent.call(ops.ROLLBACK, app=app, generation=generation, dry_run=True)
-    target = plan["to_generation"]
-    print_stderr(f"{app}: {'would roll' if dry_run else 'rolling'} back to generation {target}")
+    target, merged = plan["to_generation"], ", ".join(map(str, plan.get("merged_with", ())))
+    also = f", merged with the concurrent generation {merged}" if merged else ""
+    print_stderr(f"{app}: {'would roll' if dry_run else 'rolling'} back to generation {target}{also}")
     _warn_of_old_secrets(plan["old_secrets"], asks=not (yes or as_json or dry_run))
     if dry_run:
         print_changes(plan, as_json, dry_run=True)
@@ -61,7 +62,7 @@ def rollback(
         return
     warned = warn_before_change(plan)
     with progress_message(f"rolling back {app}"), explain_ctrl_c(INTERRUPTED_CHANGE, app):
-        answer = agent.call(ops.ROLLBACK, app=app, generation=target, expected=plan["from_stamp"])
+        answer = agent.call(ops.ROLLBACK, app=app, generation=None if merged else target, expected=plan["from_stamp"])
     print_changes(answer, as_json, dry_run=False, warned=warned)
     _warn_of_left_edits(answer, as_json)
     if not detach:

@@ -32,7 +32,7 @@ The records, by table and name:
                  instances/<deployment>
                                     [digests, creators]: whose data this host may have (``tombstones``)
                  received/<deployment>
-                                    [digests]: what the node that removed it had received (``tombstones``)
+                                    [digests, ...]: what its last removals had received (``tombstones``)
                  purge/<deployment> [instances, spared, hosts]: what the hosts have yet to delete (``tombstones``)
                  group/<deployment>/<group>
                                     this node's state in a replicated group (``failover.records.SavedGroup``)

@@ -14,6 +14,9 @@ from gary.model.identity import DeploymentId, NodeId
 from gary.storage.base import PutRecord, Write
 
 _PURGE, _RECEIVED, USES = "purge/", "received/", "instances/"
+REMOVALS_MAX = 8
+DIGESTS_MAX = 64
+"""Of how many removals a node keeps what they had received. The last one is kept even if it has more digests."""
 
 
 class Purge(NamedTuple):
@@ -45,7 +48,7 @@ class Tombstones:
         self.expected: dict[DeploymentId, float] = {}
         """Until when this node expects a purge of each of these deployments."""
         self._uses = {id: Uses(*sets) for id, sets in read_sets(USES, of_deployments or {}, 2)}
-        self._received = {id: sets[0] for id, sets in read_sets(_RECEIVED, of_deployments or {}, 1)}
+        self._received = dict(read_sets(_RECEIVED, of_deployments or {}, REMOVALS_MAX))
         self._instances = {id: read_tombstone(raw) for id, raw in records.items()}
 
     def __contains__(self, deployment: object) -> bool:
@@ -65,12 +68,16 @@ class Tombstones:
         return put_tombstone(deployment, known)
 
     def note_received(self, deployment: DeploymentId, digests: frozenset[str]) -> Write:
-        self._received[deployment] = digests
-        return put_sets(_RECEIVED + deployment, [digests])
+        """Earlier removals are kept too, because a member that is away may have missed several."""
+        kept = [digests, *self._received.get(deployment, ())][:REMOVALS_MAX]
+        while kept[1:] and len(digests.union(*kept)) > DIGESTS_MAX:
+            kept.pop()
+        self._received[deployment] = kept + [frozenset()] * (REMOVALS_MAX - len(kept))
+        return put_sets(_RECEIVED + deployment, self._received[deployment])
 
     def received(self, deployment: DeploymentId) -> tuple[str, ...]:
-        """Return ``State.received_by_remover`` of the last removal."""
-        return tuple(sorted(self._received.get(deployment, ())))
+        """Return ``State.received_by_remover`` of the last removals."""
+        return tuple(sorted(frozenset[str]().union(*self._received.get(deployment, ()))))
 
     def note_uses(self, deployment: DeploymentId, digests: Iterable[str], creators: Iterable[str]) -> Write:
         self._uses[deployment] = Uses(frozenset(digests), frozenset(creators))

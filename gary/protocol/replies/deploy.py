@@ -79,6 +79,7 @@ class DeployDetails(TypedDict, total=False):
     is_drill: bool
     # In a rollback
     to_generation: int
+    merged_with: list[int]
     from_stamp: str
     old_secrets: list[str]
     done_jobs: list[str]

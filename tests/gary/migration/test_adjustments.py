@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from gary.core.deployments.documents.document_compaction import facts_to_copy
-from gary.core.deployments.generations.history import head_of
 from gary.core.deployments.generations.registers import merges
+from gary.core.deployments.generations.serial_order import head_of
 from gary.migration.documents import migrated_document
 from gary.model.identity import Generation
 from tests.gary.facts import G1, INSTANCE

@@ -99,9 +99,9 @@ def test_a_deploy_just_after_a_boot_applies_and_keeps_what_its_host_has_missed(o
     assert running(it) == {**FIRST, "web": 2, only: version}
 
 
-@pytest.mark.parametrize("then", first_of("deploy", "reboot"))
+@pytest.mark.parametrize("then", ["remove", *first_of("deploy", "reboot")])
 def test_a_deploy_that_loses_to_a_removal_is_reported(then: str) -> None:
-    """Before its host learns of the removal, that host reboots, or the name is deployed anew."""
+    """Before its host learns of the removal, that host reboots, or the name is deployed anew, and perhaps removed."""
     it = deployed()
     it.partition(1)
     it.wait(15.0)
@@ -112,6 +112,10 @@ def test_a_deploy_that_loses_to_a_removal_is_reported(then: str) -> None:
         it.power_off(0)
         it.boot(0)
     else:
+        it.wait(3.0 * (then == "remove"))
         assert it.deploy(1, {"web": 3}, "v1")
+    if then == "remove":
+        it.wait(1.0)
+        assert it.remove(1)
     it.settle()
-    assert running(it) == ({} if then == "reboot" else {"web": 3})
+    assert running(it) == ({"web": 3} if then == "deploy" else {})

@@ -69,21 +69,6 @@ def test_a_command_that_changes_nothing_on_its_host_still_replaces_what_that_hos
     assert deploy(cluster, first, shop("1"))["generation"] == deploy(cluster, first, shop("1"))["generation"]
 
 
-def test_a_rollback_after_a_merge_passes_over_generations_that_had_missed_a_new_volume():
-    def version(web, volume):
-        mounts = (Mount(MountType.VOLUME, volume, "/data"),)
-        return Spec("shop", (replace(on(DB, "n0"), mounts=mounts), Service("web", f"web:{web}")))
-
-    cluster, first, outdated = divided(version(1, "old"))
-    deploy(cluster, first, version(1, "new"), "db", new_data=True)
-    for web in (2, 3):
-        deploy(cluster, outdated, version(web, "old"), "web")
-    healed(cluster)
-    cluster.answer(first, "rollback", {"app": "shop"})
-    services = state_on(first).services
-    assert (services["db"].mounts[0].source, services["web"].image) == ("new", "web:1")
-
-
 def test_automatic_rollbacks_of_different_services_on_two_sides_both_apply():
     cluster, (good, bad) = cluster_of(2, 1), ([], [])
     for name, host in zip(("api", "web"), cluster.hosts, strict=True):

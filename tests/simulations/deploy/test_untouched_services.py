@@ -83,4 +83,20 @@ def test_a_service_that_has_never_been_healthy_fails_only_the_deploys_that_need_
         code, output = deploy(web, "one")
         assert (code, "shop: deployed" in output, "gary rollback" in output) == (0, True, False), output
         assert "warning: " in next(line for line in output.splitlines() if "bad keeps crashing" in line)
+    assert outcomes(cluster) == ["succeeded"] * 3 + ["failed"]
+    assert cluster.answer(cluster.hosts[0], "rollback", {"app": "shop", "dry_run": True})["to_generation"] == 3
     assert deploy("four", "two")[0] == 1
+    assert outcomes(cluster)[0] != "succeeded"
+
+
+@pytest.mark.long
+def test_a_deploy_of_one_service_succeeds_beside_a_paused_update_which_a_rollback_still_undoes(
+    cluster, deploy, tmp_path
+):
+    assert [deploy(worker=worker, web="one")[0] for worker in ("good", "bad")] == [0, 1]
+    file = tmp_path / "compose.yaml"
+    for old, new in (("one", "two"), ("two", "three")):
+        file.write_text(file.read_text().replace(old, new))
+        assert run_gary(cluster, cluster.hosts[0], "deploy", str(file), "--service", "web")[0] == 0
+    assert outcomes(cluster) == ["succeeded", "succeeded", "failed", "succeeded"]
+    assert cluster.answer(cluster.hosts[0], "rollback", {"app": "shop", "dry_run": True})["to_generation"] == 1

@@ -29,6 +29,7 @@ from gary.core.deployments.generations.history import add_generation, following
 from gary.core.deployments.generations.history_records import DEPLOYS, SOME_SERVICES, Cause
 from gary.core.deployments.generations.overrides import describe, overrides_of
 from gary.core.deployments.generations.proposals import CheckedSpec
+from gary.core.deployments.generations.registers import states
 from gary.core.deployments.generations.releases import automatic_rollbacks
 from gary.core.deployments.jobs.done_jobs import still_done
 from gary.core.deployments.jobs.restored_jobs import split_done_jobs
@@ -221,13 +222,14 @@ async def update(
 async def _must_be_stated(here: CommandedNode, deployment: Deployment, command: Command) -> bool:
     """Whether a command counts although it changes nothing here. Raises ``CommandError``.
 
-    A deploy settles what was overridden. And a member that does not answer may have got another value.
+    It may settle what was overridden. And a member that does not answer may have got another value.
     """
     state, names = deployment.state, command.arguments.get("services")
     if state.is_network or state.drill:
         return False
-    unsettled = {each.key.service for each, is_open in state.overrides.items() if is_open}
-    if command.operation is ops.DEPLOY and unsettled.intersection(names or unsettled):
+    unsettled = (each.key for each, is_open in state.overrides.items() if is_open)
+    named = (key for key in unsettled if not names or key.service in names)
+    if any(command.operation is ops.DEPLOY or states(_action(command), key.setting) for key in named):
         return True
     if not set(state.holders).issubset(deployment.view().alive):
         return True
@@ -288,7 +290,7 @@ async def _when_decided(
         draft = deployment.document.draft()
         draft.record_history(replace(state.history[generation], has_failed=True))
         deployment.write(draft, here.clock.now)
-    hint = "everything else in this command applies; run it again if your version was right"
+    hint = "everything else in this command applies; run it again if you still want it"
     details = {"overridden_by": status_json.override_rows(state, lost)}
     raise CommandError(ErrorCode.CONFLICT, f"{name}: {describe(state, lost)}", hint, details)
 

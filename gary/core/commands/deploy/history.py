@@ -15,11 +15,12 @@ from gary.core.commands.volumes.mounts.rolled_back_edits import plan_edits
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations import history, releases
-from gary.core.deployments.generations.history_records import Outcome
+from gary.core.deployments.generations.history_records import MERGE, Outcome
 from gary.core.deployments.generations.overrides import overrides_of
+from gary.core.deployments.generations.serial_order import missed_by, spec_at
 from gary.core.deployments.updates.manual_rollback import (
     default_target,
-    done_jobs,
+    jobs_done_in,
     old_secrets,
     rolled_back,
     steady_target,
@@ -62,9 +63,13 @@ async def generations(here: CommandedNode, command: Command, deployment: Deploym
 
 def _outcome(deployment: Deployment, generation: Generation) -> Outcome:
     state = deployment.state
-    if generation == state.effective:
+    if releases.judged_as(state, generation) == state.effective:
         return history.current_outcome(state, deployment.view())
-    return Outcome.OVERRIDDEN if overrides_of(state, generation) else releases.past_outcome(state, generation)
+    if overrides_of(state, generation):
+        return Outcome.OVERRIDDEN
+    outcome, record = releases.past_outcome(state, generation), state.history.get(generation)
+    is_second_merge = outcome is Outcome.UNKNOWN and record is not None and record.cause.action == MERGE
+    return Outcome.REPLACED if is_second_merge else outcome
 
 
 def _origin(here: CommandedNode, state: State, generation: Generation, before: Generation | None) -> GenerationOrigin:
@@ -90,7 +95,10 @@ def _change_rows(changes: Iterable[Sequence[str]]) -> list[ChangeRow]:
 
 
 async def rollback(here: CommandedNode, command: Command, deployment: Deployment) -> DeployReply:
-    """Deploy an earlier generation again. With ``expected``, the current generation must have that stamp."""
+    """Deploy an earlier generation again. With ``expected``, the current generation must have that stamp.
+
+    Without a number, the concurrent generations before the target stay in effect.
+    """
     check_is_application(deployment)
     state = deployment.state
     assert state.spec is not None
@@ -103,7 +111,9 @@ async def rollback(here: CommandedNode, command: Command, deployment: Deployment
     try:
         steady = steady_target(state, here.clock.wall_s())
         target = _target(state, command["generation"], steady, f"'{listing}' lists the generations")
-        spec = restored_specs.with_unfinished_restore(state, rolled_back(state, target))
+        missed = missed_by(state, target) if command["generation"] is None else []
+        earlier = spec_at(state, target) if missed else state.specs[target]
+        spec = restored_specs.with_unfinished_restore(state, rolled_back(state, earlier))
         edits = await plan_edits(here, deployment, spec)
         encode(spec := edits.spec)
     except SpecError as error:
@@ -115,8 +125,10 @@ async def rollback(here: CommandedNode, command: Command, deployment: Deployment
         "to_generation": state.number(target),
         "from_stamp": stamp,
         "old_secrets": old_secrets(state.spec, spec),
-        "done_jobs": list(done_jobs(state, target)),
+        "done_jobs": list(jobs_done_in(state, (target, *missed), earlier)),
     }
+    if missed:
+        plan["merged_with"] = sorted(map(state.number, missed))
     if edits.left:
         plan["left_edits"], plan["kept_mounts"] = edits.left, sorted({row["path"] for row in edits.left})
     notes = [*_job_notes(state, spec, plan), *edits.notes, *_crash_notes(state, target, steady)]

@@ -13,12 +13,13 @@ from gary.core.clock import DelayedCall
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.external_secret_values import Value, origins, with_newer_values
-from gary.core.deployments.generations.history import add_generation, following, head_of
+from gary.core.deployments.generations.history import add_generation, following
 from gary.core.deployments.generations.history_records import AUTOMATIC_ROLLBACK, MERGE, Cause
 from gary.core.deployments.generations.proposals import Proposal, Proposals
 from gary.core.deployments.generations.register_records import Registers
-from gary.core.deployments.generations.registers import merges
+from gary.core.deployments.generations.registers import Head, after_change, after_rollback, merges, with_fault
 from gary.core.deployments.generations.secret_access import SEED_SIZE_BYTES
+from gary.core.deployments.generations.serial_order import head_of
 from gary.core.deployments.jobs.done_jobs import still_done
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
@@ -87,11 +88,8 @@ class AutomaticDeploys:
             return
         (index, checked), sides = allowed, [replace(state, followed=each) for each in state.heads]
         done = tuple(sorted({job for side in sides for job in still_done(side, MERGE, checked.spec, ())}))
-        draft, generation, registers = (
-            self._sync.document.draft(),
-            following(sides[0], here.node),
-            results[index][1],
-        )
+        draft, generation = self._sync.document.draft(), following(sides[0], here.node)
+        registers = with_fault(results[index][1], results[0][1], self._merges.refusal(proposals[0]))
         add_generation(draft, sides[0], self._view(), generation, checked, self._cause(MERGE), (), done, registers)
         self._sync.write(draft, now)
         self._unmerged, number = None, self._sync.state.number(generation)
@@ -113,8 +111,9 @@ class AutomaticDeploys:
             self._record_refusals(plans, now)
             return False
         due, draft = plans[allowed[0]], self._sync.document.draft()
-        generation = following(state, self._node.node)
-        add_generation(draft, state, self._view(), generation, allowed[1], self._cause(AUTOMATIC_ROLLBACK))
+        generation, cause = following(state, self._node.node), self._cause(AUTOMATIC_ROLLBACK)
+        registers = _registers_of(due, state, generation, allowed[1].spec, cause)
+        add_generation(draft, state, self._view(), generation, allowed[1], cause, registers=registers)
         for rollback in due.rollbacks:
             draft.roll_back(rollback)
             message = (
@@ -191,6 +190,13 @@ class AutomaticDeploys:
         for name, objection in sorted(self._objections.items() - before.items()):
             message = f"{state.name} gets no new values of secret {name}: {objection}"
             self._node.events.tell("deploy", message, deployment=state.name)
+
+
+def _registers_of(plan: RollbackPlan, state: State, generation: Generation, spec: Spec, cause: Cause) -> Registers:
+    assert state.effective is not None
+    old = head_of(state, state.effective)
+    targets = {each.service: head_of(state, each.before) for each in plan.rollbacks}
+    return after_rollback(old, Head(generation, spec, after_change(old, generation, spec, cause, ())), targets)
 
 
 def _proposal_of(plan: RollbackPlan) -> Proposal:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import Final
+from typing import Final, NamedTuple
 
 from gary.model.identity import Generation
 
@@ -46,6 +46,14 @@ class Cause:
     operator: str = ""
 
 
+class Ending(NamedTuple):
+    """How ``generation`` had gone when the next one came. ``is_unsteady``: a service had crashed, or was failing."""
+
+    generation: Generation
+    outcome: Outcome
+    is_unsteady: bool
+
+
 @dataclass(frozen=True, slots=True)
 class HistoryRecord:
     """``changes``: the service, action and detail of each change. ``replaces``: the generation that was in effect.
@@ -53,6 +61,7 @@ class HistoryRecord:
     ``replaced_outcome`` tells how that one went, so that no outcome needs a write of its own. ``done_jobs``: the jobs
     that count as completed without a run (see ``jobs.done_jobs``). ``replaces_unsteady``: a new version in the replaced
     generation had crashed shortly before. ``has_failed``: the command has told its user that it was overridden.
+    ``merged``: in a merge, the endings of the heads other than ``replaces``.
     """
 
     generation: Generation
@@ -63,12 +72,19 @@ class HistoryRecord:
     done_jobs: tuple[str, ...] = ()
     replaces_unsteady: bool = False
     has_failed: bool = False
+    merged: tuple[Ending, ...] = ()
+
+    @property
+    def endings(self) -> tuple[Ending, ...]:
+        first = (Ending(self.replaces, self.replaced_outcome, self.replaces_unsteady),) if self.replaces else ()
+        return (*first, *self.merged)
 
 
 def encode_history(record: HistoryRecord) -> list[object]:
     cause, replaces = record.cause, "" if record.replaces is None else str(record.replaces)
     fields = [cause.action, cause.host, cause.at_s, cause.operator, record.changes, replaces, record.replaced_outcome]
-    return [*fields, record.done_jobs, record.replaces_unsteady, record.has_failed]
+    merged = [[str(each.generation), each.outcome, each.is_unsteady] for each in record.merged]
+    return [*fields, record.done_jobs, record.replaces_unsteady, record.has_failed, merged]
 
 
 def decode_history(key: str, fields: object) -> HistoryRecord:
@@ -84,12 +100,30 @@ def decode_history(key: str, fields: object) -> HistoryRecord:
                 Cause(action, host, at_s, by),
                 tuple(map(_change, changes)),
                 Generation.parse(old) if old else None,
-                Outcome(outcome) if outcome in set(Outcome) else Outcome.UNKNOWN,
+                _outcome(outcome),
                 tuple(map(str, jobs)),
                 flag is True,
                 rest[:1] == [True],
+                _endings(rest[1]) if rest[1:] else (),
             )
     raise ValueError("invalid history record")
+
+
+def _outcome(text: str) -> Outcome:
+    return Outcome(text) if text in set(Outcome) else Outcome.UNKNOWN
+
+
+def _endings(fields: object) -> tuple[Ending, ...]:
+    if not isinstance(fields, list | tuple):
+        raise ValueError("invalid endings in a history record")
+    return tuple(map(_ending, fields))
+
+
+def _ending(fields: object) -> Ending:
+    match fields:
+        case [str(generation), str(outcome), flag, *_]:
+            return Ending(Generation.parse(generation), _outcome(outcome), flag is True)
+    raise ValueError("invalid ending in a history record")
 
 
 def _change(fields: object) -> tuple[str, str, str]:

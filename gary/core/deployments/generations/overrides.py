@@ -9,6 +9,9 @@ from gary.core.deployments.generations.register_records import Key, Override, Se
 from gary.core.deployments.generations.register_values import data_of
 from gary.model.identity import Generation
 from gary.spec import Spec
+from gary.spec.external import PREFIX
+from gary.spec.stops import as_started
+from gary.text.shell_commands import shell_command
 
 _SHOWN_MAX = 5
 _WORDS = {
@@ -34,13 +37,34 @@ def unnoticed(state: State) -> Iterator[list[Override]]:
 
 
 def describe(state: State, overrides: list[Override]) -> str:
-    """Return a sentence that names the loser of ``overrides``, the winners, and what they have decided."""
+    """Return a sentence that names the loser of ``overrides``, the winners, and what it has lost for which cause."""
     winners = " and ".join(_command(state, each) for each in dict.fromkeys(each.winner for each in overrides))
-    what = _listed(each.key for each in overrides) if state.value is None else "the value"
-    return (
-        f"{_command(state, overrides[0].loser)} was overridden by the concurrent {winners}, which decides {what}"
-        + "".join(f"; its data in {name} is kept, but not used" for name in _unused_data(state, overrides[0].loser))
-    )
+    text = f"{_command(state, overrides[0].loser)} was overridden by the concurrent {winners}"
+    for fault in sorted({each.fault for each in overrides}):
+        what = _listed(each.key for each in overrides if each.fault == fault) if state.value is None else "the value"
+        if fault:
+            text += f"; its change to {what} was dropped, because the result would be invalid: {fault}"
+        else:
+            text += f", which decides {what}"
+    unused = _unused_data(state, overrides[0].loser)
+    return text + "".join(f"; its data in {name} is kept, but not used" for name in unused)
+
+
+def fix_for(state: State, overrides: list[Override]) -> str:
+    """Return how to state the lost settings again, which also ends the problem if the winner was right."""
+    if state.value is not None:
+        return f"set the value that you want: {shell_command('gary secret set {}', state.name.removeprefix(PREFIX))}"
+    if any(each.fault for each in overrides):
+        return "deploy a Compose file in which both changes fit together"
+    settings, names = {each.key.setting for each in overrides}, sorted({each.key.service for each in overrides})
+    if not state.services.keys() >= set(names) or Setting.DEFINITION in settings:
+        return "deploy the version that you want"
+    if Setting.REPLICAS in settings:
+        counts = [f"{name}={as_started(state.services[name]).replicas}" for name in names]
+        return f"set the count that you want, as in: {shell_command('gary scale {} {}', state.name, counts)}"
+    services = [f"{state.name}/{name}" for name in names]
+    start, stop = shell_command("gary start {}", services), shell_command("gary stop {}", services)
+    return f"choose between '{start}' and '{stop}'"
 
 
 def _unused_data(state: State, loser: Generation) -> list[str]:

@@ -75,7 +75,7 @@ class Proposals:
             if not check.result.is_done:
                 return None
             if not isinstance(error := check.result.error, CommandError):
-                self._checks = []
+                self._checks = [each for each in self._checks if each is not check]
                 return index, check.result.result()
             if error.message != check.refusal:
                 check.refusal = error.message

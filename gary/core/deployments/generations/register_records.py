@@ -46,6 +46,7 @@ class Write:
     - ``rolled_back_at``: when a user last rolled it back since then.
     - ``steps``: how often Gary has changed it since then. ``node`` did so last.
     - ``commands``: the generation of that user's command, if it is known, and of concurrent ones with the same value.
+    - ``brings_back``: its lesser rank, if it owes this one to a write that an automatic rollback or a merge has undone.
     """
 
     turn: int = 0
@@ -54,15 +55,25 @@ class Write:
     steps: int = 0
     node: NodeId = ""
     commands: tuple[Generation, ...] = field(default=(), compare=False)
+    brings_back: Write | None = field(default=None, compare=False)
+
+    @property
+    def original(self) -> Write:
+        """The write that this one counts as against those that it has not seen."""
+        return self.brings_back or self
 
 
 @dataclass(frozen=True, slots=True)
 class Override:
-    """What the command ``loser`` wrote to ``key`` has lost against the concurrent command ``winner``."""
+    """What the command ``loser`` wrote to ``key`` has lost against the concurrent command ``winner``.
+
+    ``fault``: why the result would have been invalid, if the write was dropped for that and not for its rank.
+    """
 
     loser: Generation
     winner: Generation
     key: Key
+    fault: str = field(default="", compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,13 +95,20 @@ def encode_registers(record: Registers) -> list[object]:
     """A deploy makes the same write to many registers, which is stored once."""
     keys: dict[tuple[object, ...], list[Key]] = {}
     for key, write in sorted(record.writes.items()):
-        rank = write.turn, write.asked_at, write.rolled_back_at, write.steps, write.node
-        keys.setdefault((*rank, tuple(map(str, write.commands))), []).append(key)
+        earlier = write.brings_back and _rank(write.brings_back)
+        keys.setdefault((_rank(write), tuple(map(str, write.commands)), earlier), []).append(key)
     return [
         sorted(record.seen.items()),
         [[[list(key) for key in own], *write] for write, own in keys.items()],
-        [[str(each.loser), str(each.winner), list(each.key), is_open] for each, is_open in record.overrides.items()],
+        [
+            [str(each.loser), str(each.winner), list(each.key), is_open, each.fault]
+            for each, is_open in record.overrides.items()
+        ],
     ]
+
+
+def _rank(write: Write) -> tuple[object, ...]:
+    return write.turn, write.asked_at, write.rolled_back_at, write.steps, write.node
 
 
 def decode_registers(key: str, fields: Any) -> tuple[Generation, Registers]:
@@ -101,17 +119,19 @@ def decode_registers(key: str, fields: Any) -> tuple[Generation, Registers]:
         raise ValueError("invalid record of registers: it is about another node's generation")
     return generation, Registers(
         {_text(author): _count(clock) for author, clock in seen},
-        {_key(each): write for keys, *rest in writes for write in [_write(*rest[:6])] for each in keys},
+        {_key(each): write for keys, *rest in writes for write in [_write(*rest[:3])] for each in keys},
         {
-            Override(_generation(lost), _generation(won), _key(at)): flag is True
-            for lost, won, at, flag, *_ in overrides
+            Override(_generation(lost), _generation(won), _key(at), _text(fault)): flag is True
+            for lost, won, at, flag, fault, *_ in overrides
         },
     )
 
 
-def _write(turn: object, asked_at: Any, rolled_back_at: Any, steps: object, node: object, commands: Any) -> Write:
+def _write(rank: Any, commands: Any, earlier: Any) -> Write:
+    turn, asked_at, rolled_back_at, steps, node = rank
     times = [(_count(clock), _text(author)) for clock, author in (asked_at, rolled_back_at)]
-    return Write(_count(turn), times[0], times[1], _count(steps), _text(node), tuple(map(_generation, commands)))
+    stated_by, brings_back = tuple(map(_generation, commands)), None if earlier is None else _write(earlier, (), None)
+    return Write(_count(turn), times[0], times[1], _count(steps), _text(node), stated_by, brings_back)
 
 
 def _key(fields: Any) -> Key:

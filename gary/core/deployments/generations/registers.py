@@ -11,6 +11,7 @@ the last ``Write`` to each register, and which generations it has seen. One that
    - A restore or a change of a service's volumes comes first, so that no stale command takes it off its data.
    - Then comes the value that a user has stated last. A manual rollback states none, and loses against any such value.
    - What Gary changes by itself, such as a pin, keeps the rank of the write that it follows.
+   - An automatic rollback beats the failed write. Against any other, it counts as the write that it has returned to.
 
 3. If the result is invalid, the merge starts from one head, and adds those of the other writes that keep it valid.
 4. A command is *overridden* where a merge drops a value that it has stated, unless another command had replaced that.
@@ -19,11 +20,20 @@ the last ``Write`` to each register, and which generations it has seen. One that
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Final
 
 from gary.core.deployments.generations.history_records import DEPLOYS, SOME_SERVICES, Cause
-from gary.core.deployments.generations.register_records import UNKNOWN_AUTHOR, Key, Override, Registers, Setting, Write
+from gary.core.deployments.generations.register_records import (
+    UNKNOWN_AUTHOR,
+    Key,
+    Override,
+    Registers,
+    Setting,
+    Time,
+    Write,
+)
 from gary.core.deployments.generations.register_values import (
     BACKUP,
     RESTORE,
@@ -42,6 +52,7 @@ from gary.spec import Spec, SpecError
 TOMBSTONES_MAX: Final = 32
 """How many removed services keep their writes. An older one loses against any concurrent change of that service."""
 OVERRIDES_MAX: Final = 256
+FAULT_LENGTH_MAX: Final = 200
 _MARKS: Final = (Setting.RESTART, Setting.RECREATE, Setting.START)
 """A new mark asks for an action, which any other new mark causes too. So these never conflict."""
 _NAMED: Final = {
@@ -86,13 +97,55 @@ def after_change(
         last = known.writes.get(key, Write())
         if key not in named:
             writes[key] = replace(last, steps=last.steps + 1, node=generation.author)
-        elif cause.action == "rollback":
-            writes[key] = Write(_turn(known, before, spec, key), last.asked_at, time, commands=(generation,))
         else:
-            writes[key] = Write(_turn(known, before, spec, key), time, commands=(generation,))
+            turn = _turn(known, before, spec, key)
+            writes[key] = _stated(last, turn, time, generation, is_rollback=cause.action == "rollback")
     is_open = {each: was_open and each.key not in named for each, was_open in known.overrides.items()}
     overrides = dict.fromkeys(is_open, False) if cause.action == "deploy" else is_open
     return Registers({**known.seen, generation.author: generation.clock}, _lasting(writes, spec), overrides)
+
+
+def _stated(last: Write, turn: int, time: Time, command: Generation, *, is_rollback: bool) -> Write:
+    """Return a command's write. Against unseen writes, it gains no turn or time from one that was undone before it."""
+
+    def following(earlier: Write) -> Write:
+        own_turn = earlier.turn + turn - last.turn
+        return Write(own_turn, earlier.asked_at, time) if is_rollback else Write(own_turn, time)
+
+    write, original = following(last), following(last.original)
+    return replace(write, commands=(command,), brings_back=None if original == write else original)
+
+
+def states(action: str, setting: Setting) -> bool:
+    """Whether the command ``action`` states this setting of the services that it is for."""
+    return setting in _NAMED.get(action, ())
+
+
+def after_rollback(old: Head, new: Head, targets: Mapping[str, Head]) -> Registers:
+    """Return the registers of ``new``, an automatic rollback of ``old`` that takes each service from its target.
+
+    It undoes a failed change of volumes, with its turn. A restore stays, because it has replaced the data.
+    """
+    writes, overrides = dict(new.registers.writes), dict(new.registers.overrides)
+    for name, target in targets.items():
+        key = Key(name, Setting.DEFINITION)
+        earlier, keeps_data = _write(target, key), data_of(old.spec.service(name)) == data_of(new.spec.service(name))
+        turn = _write(old, key).original.turn if keeps_data else earlier.original.turn
+        writes[key] = replace(writes[key], commands=earlier.commands, brings_back=replace(earlier.original, turn=turn))
+        overrides = {
+            each: flag for each, flag in overrides.items() if each.key != key or each.loser not in earlier.commands
+        }
+    return Registers(new.registers.seen, writes, overrides)
+
+
+def with_fault(fallback: Registers, refused: Registers, fault: str) -> Registers:
+    """Give the ``fault`` of a refused merge as the cause for what only its ``fallback`` drops."""
+    lost, fault = {(each.loser, each.key) for each in refused.overrides}, fault[:FAULT_LENGTH_MAX]
+    overrides = {
+        each if (each.loser, each.key) in lost else replace(each, fault=fault): is_open
+        for each, is_open in fallback.overrides.items()
+    }
+    return replace(fallback, overrides=overrides)
 
 
 def _named(action: str, before: Spec, spec: Spec, services: Collection[str]) -> set[Key]:
@@ -142,9 +195,24 @@ def _merge(heads: Sequence[Head], base: Head, wanted: Mapping[Key, Head]) -> tup
     known = {fault for head in heads for fault in faults(head.spec)}
     sources, spec = dict.fromkeys(wanted, base), base.spec
     for step in _steps(heads, wanted):
-        if sources != wanted and (tried := sources | step) != sources and (valid := _valid(tried, known)):
-            sources, spec = tried, valid
-    return spec, _joined(heads, sources, spec)
+        if sources != wanted and (tried := sources | step) != sources:
+            with suppress(SpecError):
+                sources, spec = tried, _valid(tried, known)
+    dropped = {
+        (key, head): _fault(sources, wanted, key, known) for key, head in wanted.items() if head is not sources[key]
+    }
+    return spec, _joined(heads, sources, spec, dropped)
+
+
+def _fault(sources: Mapping[Key, Head], wanted: Mapping[Key, Head], key: Key, known_faults: set[str]) -> str:
+    """Return why the wanted write to ``key`` does not fit, together with the others to its service or alone."""
+    of_service = {each: head for each, head in wanted.items() if each.service == key.service}
+    try:
+        _valid({**sources, **of_service}, known_faults)
+        _valid({**sources, key: wanted[key]}, known_faults)
+    except SpecError as error:
+        return str(error)[:FAULT_LENGTH_MAX]
+    return ""
 
 
 def _write(head: Head, key: Key) -> Write:
@@ -158,9 +226,16 @@ def _winner(heads: Sequence[Head], key: Key) -> Head:
         if defining.spec.service(key.service) is None:
             return defining
         heads = [head for head in heads if head.spec.service(key.service)]
-    best = max(heads, key=lambda head: _write(head, key))
+    standing = (head for head in heads if not is_outranked(head, key, heads))
+    best = max(standing, key=lambda head: (_write(head, key).original, _write(head, key)))
     without = (head for head in heads if key.setting is Setting.DEFINITION and key not in head.registers.writes)
     return next((head for head in without if _has_seen(head, _write(best, key))), best)
+
+
+def is_outranked(head: Head, key: Key, heads: Sequence[Head]) -> bool:
+    """Whether one of ``heads`` has seen the write of ``head`` to ``key``, and has a greater one."""
+    own = _write(head, key)
+    return any(_write(each, key) > own and _has_seen(each, own) for each in heads)
 
 
 def _has_seen(head: Head, write: Write) -> bool:
@@ -173,7 +248,7 @@ def _weight(heads: Sequence[Head], head: Head, winners: Mapping[Key, Head]) -> t
     """Return the rank of the most important definition that only ``head`` has. One with other data comes first."""
     found = [(False, Write())]
     for key in (key for key, winner in winners.items() if winner is head and key.setting is Setting.DEFINITION):
-        own, least = _write(head, key), min(_write(each, key) for each in heads)
+        own, least = _write(head, key).original, min(_write(each, key).original for each in heads)
         found += [(own.turn > least.turn, replace(own, turn=0))] if own != least else []
     return max(found)
 
@@ -190,16 +265,21 @@ def _steps(heads: Sequence[Head], winners: Mapping[Key, Head]) -> Iterator[dict[
         yield {key: head}
 
 
-def _valid(sources: Mapping[Key, Head], known_faults: set[str]) -> Spec | None:
-    try:
-        spec = assembled({key: head.spec for key, head in sources.items()})
-    except SpecError:
-        return None
-    return spec if known_faults.issuperset(faults(spec)) else None
+def _valid(sources: Mapping[Key, Head], known_faults: set[str]) -> Spec:
+    """Return the spec that has each register from its source. Raises ``SpecError`` if it has a new fault."""
+    spec = assembled({key: head.spec for key, head in sources.items()})
+    if new := faults(spec) - known_faults:
+        raise SpecError("", min(new))
+    return spec
 
 
-def _joined(heads: Sequence[Head], sources: Mapping[Key, Head], spec: Spec) -> Registers:
-    """A value that is kept against a greater write outranks that write from now on."""
+def _joined(
+    heads: Sequence[Head], sources: Mapping[Key, Head], spec: Spec, dropped: Mapping[tuple[Key, Head], str]
+) -> Registers:
+    """A value that is kept against a greater write outranks that write from now on.
+
+    ``dropped``: the fault of each write that has won by its rank, but did not fit.
+    """
     seen: dict[NodeId, int] = {}
     writes: dict[Key, Write] = {}
     overrides: dict[Override, bool] = {}
@@ -213,8 +293,8 @@ def _joined(heads: Sequence[Head], sources: Mapping[Key, Head], spec: Spec) -> R
             if means_the_same(head.spec, spec, key):
                 commands[command] = None
             else:
-                overrides[Override(command, _prevailing(source, key, head), key)] = True
-        rank = kept if kept == best else replace(best, steps=best.steps + 1)
+                overrides[Override(command, _prevailing(source, key, head), key, dropped.get((key, head), ""))] = True
+        rank = kept if kept == best else replace(best, steps=best.steps + 1, brings_back=kept.original)
         writes[key] = replace(rank, commands=tuple(commands))
     return Registers(seen, _lasting(writes, spec), dict([*overrides.items()][-OVERRIDES_MAX:]))
 

@@ -11,10 +11,19 @@ from typing import Final
 
 from gary import spec as specs
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.generations.history_records import AUTOMATIC, AUTOMATIC_ROLLBACK, Outcome
+from gary.core.deployments.generations.history_records import (
+    AUTOMATIC,
+    AUTOMATIC_ROLLBACK,
+    MERGE,
+    Ending,
+    HistoryRecord,
+    Outcome,
+)
+from gary.core.deployments.generations.serial_order import missed_by, spec_at
 from gary.core.deployments.updates.update_records import Rollback
 from gary.model.identity import Generation
 from gary.spec import Spec
+from gary.spec.derived import derived
 
 PROVEN_S: Final = 600
 """A release in which something has failed counts as working only if it has run well for this long, before or after."""
@@ -44,17 +53,45 @@ def earlier_releases(state: State) -> list[Release]:
 
 
 def _continues(state: State, after: Generation, before: Generation) -> bool:
-    action = _action(state, after)
-    return action in _CONTINUING or (action != "secret" and after.is_same_version(before))
+    """Two concurrent deploys may begin the same millisecond."""
+    action, is_same_version = _action(state, after), after.is_same_version(before) and after.clock & 0xFFFF != 0
+    return action in _CONTINUING or (action != "secret" and is_same_version)
 
 
 def _action(state: State, generation: Generation) -> str:
     return state.history[generation].cause.action if generation in state.history else ""
 
 
+@derived
+def endings(state: State) -> Mapping[Generation, Sequence[tuple[HistoryRecord, Ending]]]:
+    """Return the records that tell how each generation has ended. The two sides of a partition have one each."""
+    found: dict[Generation, list[tuple[HistoryRecord, Ending]]] = {}
+    for record in state.history.values():
+        for ending in record.endings:
+            found.setdefault(ending.generation, []).append((record, ending))
+    return found
+
+
+def judged_as(state: State, generation: Generation) -> Generation:
+    """Return the generation whose outcome counts for ``generation``: the merge that has continued it, or itself."""
+    is_lost = any(each.loser == generation for each in state.overrides)
+    if is_lost or _reported_outcome(state, generation) is not Outcome.REPLACED:
+        return generation
+    merges = [record.generation for record, _ in endings(state)[generation] if record.cause.action == MERGE]
+    later = max([generation, *merges], key=lambda each: each.order)
+    return generation if later == generation else judged_as(state, later)
+
+
 def past_outcome(state: State, generation: Generation) -> Outcome:
-    """Return how an earlier generation went. The two sides of a partition may disagree; a failure counts most."""
-    reported = {record.replaced_outcome for record in state.history.values() if record.replaces == generation}
+    """Return how an earlier generation went. While the current merge continues it, only a failure is known."""
+    judged = judged_as(state, generation)
+    has_failed = judged != generation and judged == state.effective and state.is_failing
+    return Outcome.FAILED if has_failed else _reported_outcome(state, judged)
+
+
+def _reported_outcome(state: State, generation: Generation) -> Outcome:
+    """The two sides of a partition may disagree; a failure counts most."""
+    reported = {ending.outcome for _, ending in endings(state).get(generation, ())}
     if any(rollback.origin == generation for rollback in state.rollbacks):
         reported.add(Outcome.FAILED)
     ranked = (Outcome.FAILED, Outcome.MIXED, Outcome.SUCCEEDED, Outcome.REPLACED)
@@ -69,7 +106,7 @@ def release_outcome(state: State, release: Release) -> Outcome:
     if set(outcomes.values()) == {Outcome.UNKNOWN}:
         return Outcome.UNKNOWN
     has_failed = Outcome.FAILED in outcomes.values()
-    ended_at_s = {record.replaces: record.cause.at_s for record in state.history.values()}
+    ended_at_s = {each: record.cause.at_s for each in release for record, _ in endings(state).get(each, ())}
     well_since_s: float | None = state.dated(release[-1]).wall_s
     for generation, outcome in outcomes.items():
         action = _action(state, generation)
@@ -88,9 +125,18 @@ def release_outcome(state: State, release: Release) -> Outcome:
 
 
 def was_unsteady(state: State, release: Release) -> bool:
-    """Whether an earlier release was replaced or stopped soon after a new version in it had crashed."""
+    """Whether an earlier release was replaced or stopped soon after a crash, or while a service was failing.
+
+    That includes the concurrent generations that a rollback merges it with.
+    """
     last_run = next((each for each in release if _action(state, each) != "stop"), None)
-    return any(record.replaces_unsteady for record in state.history.values() if record.replaces == last_run)
+    missed = missed_by(state, release[0])
+    has_missed_failure = any(past_outcome(state, each) is Outcome.FAILED for each in missed)
+    return has_missed_failure or any(has_ended_unsteady(state, each) for each in (last_run, *missed) if each)
+
+
+def has_ended_unsteady(state: State, generation: Generation) -> bool:
+    return any(ending.is_unsteady for _, ending in endings(state).get(generation, ()))
 
 
 def last_working(state: State) -> Generation | None:
@@ -121,11 +167,12 @@ def mixed_versions(state: State) -> Mapping[str, Generation]:
     """
     if not (rollbacks := automatic_rollbacks(state)):
         return {}
-    assert state.spec is not None
+    assert state.effective is not None
     working = last_working(state) or rollbacks[0].before
     if working not in state.specs:
         return {}
-    before, now = _fingerprints(specs.with_restarts_of(state.spec, state.specs[working])), _fingerprints(state.spec)
+    spec = spec_at(state, state.effective)
+    before, now = _fingerprints(specs.with_restarts_of(spec, spec_at(state, working))), _fingerprints(spec)
     differing = {name for name in before.keys() | now.keys() if before.get(name) != now.get(name)}
     back = {each.service: each.before if each.service in differing else working for each in rollbacks}
     ahead = dict.fromkeys(differing - back.keys(), rollbacks[0].origin)

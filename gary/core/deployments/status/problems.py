@@ -16,7 +16,7 @@ from gary.core.deployments.containers.crash_loops import crash_loop_of, untouche
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.drills.drill_records import last_drills
-from gary.core.deployments.generations.overrides import describe, unnoticed
+from gary.core.deployments.generations.overrides import describe, fix_for, unnoticed
 from gary.core.deployments.jobs.run_records import RunResult
 from gary.core.deployments.jobs.scheduled_runs import overdue_times, recent_runs
 from gary.core.deployments.networks.address_claims import forwarding_network, networks_in_order
@@ -629,7 +629,7 @@ def _of_jobs(state: State, view: ClusterView) -> Iterator[Problem]:
 
 def _of_overrides(state: State) -> Iterator[Problem]:
     for lost in unnoticed(state):
-        fix, title = "deploy the version that you want", f"a command for {state.name} was overridden"
+        fix, title = fix_for(state, lost), f"a command for {state.name} was overridden"
         item = f"{lost[0].loser.clock}-{lost[0].loser.author}"
         yield Problem("", ProblemCode.COMMAND_OVERRIDDEN, describe(state, lost), fix, title, item)
 

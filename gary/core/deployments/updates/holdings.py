@@ -19,9 +19,12 @@ from gary.core.deployments.generations.releases import (
     automatic_rollbacks,
     earlier_releases,
     generations,
+    has_ended_unsteady,
+    last_steady,
     last_working,
     past_outcome,
 )
+from gary.core.deployments.generations.serial_order import missed_by
 from gary.core.deployments.scheduling.cluster_view import BootEpochs
 from gary.core.deployments.updates.choose_settings import is_job, is_monitored, wanted_fingerprint
 from gary.core.deployments.updates.update_records import UpdateStage
@@ -68,8 +71,10 @@ def host_ports(service: Service) -> set[HostPort]:
 
 def _fallbacks(state: State, alive: BootEpochs) -> list[Spec]:
     """An automatic rollback returns to an outgoing spec, and ``gary rollback`` to the last release that has worked."""
-    outgoing = _outgoing(state, alive)
-    return _specs(state, {*outgoing, last_working(state)}) if outgoing else []
+    if not (outgoing := _outgoing(state, alive)):
+        return []
+    targets = filter(None, (last_working(state), last_steady(state)))
+    return _specs(state, outgoing.union(*((each, *missed_by(state, each)) for each in targets)))
 
 
 def _specs(state: State, wanted: set[Generation | None]) -> list[Spec]:
@@ -90,7 +95,8 @@ def _outgoing(state: State, alive: BootEpochs) -> set[Generation | None]:
     found: set[Generation | None] = {rollback.before for rollback in automatic_rollbacks(state)}
     previous = next((release[0] for release in earlier_releases(state)), None)
     release = takewhile(lambda generation: generation != previous, generations(state))
-    if previous is None or any(past_outcome(state, generation) is Outcome.SUCCEEDED for generation in release):
+    steady = (each for each in release if not has_ended_unsteady(state, each))
+    if previous is None or any(past_outcome(state, generation) is Outcome.SUCCEEDED for generation in steady):
         return found
     slots = [slot for slot in _slots(state, alive) if not state.services[service_of(slot)].schedule]
     for slot in slots:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
 from gary import spec as specs
-from gary.core.deployments.containers.crash_loops import failed_services, unsteady_versions
+from gary.core.deployments.containers.crash_loops import failed_services, unsteady_versions, untouched_services
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.generations.history import head_of, rollback_targets
+from gary.core.deployments.generations.history import rollback_targets
 from gary.core.deployments.generations.history_records import Outcome
 from gary.core.deployments.generations.releases import (
     Release,
@@ -18,6 +18,7 @@ from gary.core.deployments.generations.releases import (
     release_outcome,
     was_unsteady,
 )
+from gary.core.deployments.generations.serial_order import spec_at
 from gary.core.deployments.jobs.done_jobs import jobs_not_to_repeat
 from gary.model.identity import Generation
 from gary.spec import File, Spec, fingerprint
@@ -28,47 +29,43 @@ from gary.spec.stops import as_started, is_stopped, stopped
 
 
 def default_target(state: State) -> Generation | None:
-    """Return the last release that has worked. A rollback takes it unless it has crashed; see ``steady_target``."""
-    return next((release[0] for release in _candidates(state)), None)
+    """Return the last release that has worked. A rollback takes it unless it has crashed; see ``steady_target``.
+
+    If each has a version that has failed, the last deploy can still be undone, unless it has brought that version.
+    """
+    failed = failed_services(state)
+    excluded = (failed, failed - untouched_services(state)) if failed else (failed,)
+    return next((release[0] for each in excluded for release in _candidates(state, each)), None)
 
 
 def steady_target(state: State, wall_s: float) -> Generation | None:
     """Return the last release that has worked without a crash that it has not made up for, if one is still kept."""
     unsteady, kept = unsteady_versions(state, wall_s), (default_target(state), *rollback_targets(state))
-    for release in (each for each in _candidates(state) if each[0] in kept and not was_unsteady(state, each)):
-        if unsteady.isdisjoint(map(fingerprint, rolled_back(state, release[0]).services)):
+    candidates = _candidates(state, failed_services(state))
+    for release in (each for each in candidates if each[0] in kept and not was_unsteady(state, each)):
+        if unsteady.isdisjoint(map(fingerprint, rolled_back(state, spec_at(state, release[0])).services)):
             return release[0]
     return None
 
 
-def _candidates(state: State) -> Iterator[Release]:
+def _candidates(state: State, failing: Iterable[str]) -> Iterator[Release]:
     """Yield the releases that have worked and differ from the current one, newest first, while their specs are there.
 
     After an automatic rollback one need not differ, because going further back would undo a good release. A release
-    may have been replaced before one of its services began to crash, so it must not have a version that has failed.
+    may have been replaced before one of its services began to crash, so it must not have the current version of one
+    that is ``failing``.
     """
-    failed = {fingerprint(state.services[name]) for name in failed_services(state)}
+    failed = {fingerprint(state.services[name]) for name in failing}
     for release in earlier_releases(state):
         outcome, last = release_outcome(state, release), release[0]
         if last not in state.specs and outcome is Outcome.SUCCEEDED:
             return
-        if last not in state.specs or outcome is Outcome.FAILED or _has_missed_data(state, last):
+        if last not in state.specs or outcome is Outcome.FAILED:
             continue
-        services = rolled_back(state, last).services
+        services = rolled_back(state, spec_at(state, last)).services
         is_change = services != tuple(state.services.values()) or automatic_rollbacks(state)
         if is_change and failed.isdisjoint(map(fingerprint, services)):
             yield release
-
-
-def _has_missed_data(state: State, generation: Generation) -> bool:
-    """Whether an earlier, concurrent generation has given a service other data, which this one would take away."""
-    own = head_of(state, generation).registers.writes
-    earlier = (
-        each
-        for before, each in state.registers.items()
-        if before.order < generation.order and before.instance not in state.removed
-    )
-    return any(write.turn > own[key].turn for each in earlier for key, write in each.writes.items() if key in own)
 
 
 def done_jobs(state: State, target: Generation) -> tuple[str, ...]:
@@ -80,14 +77,20 @@ def done_jobs(state: State, target: Generation) -> tuple[str, ...]:
     return ()
 
 
-def rolled_back(state: State, generation: Generation) -> Spec:
-    """Return the spec of ``generation``, as it is deployed again now. Raises ``SpecError``.
+def jobs_done_in(state: State, targets: Iterable[Generation], merged: Spec) -> tuple[str, ...]:
+    """Return the jobs of ``merged``, the merge of ``targets``, that had completed in one of them."""
+    done = {state.versions.fingerprints[each, job] for each in targets for job in done_jobs(state, each)}
+    return tuple(job for job in jobs_not_to_repeat(merged) if (own := merged.service(job)) and fingerprint(own) in done)
+
+
+def rolled_back(state: State, old: Spec) -> Spec:
+    """Return the earlier spec ``old``, as it is deployed again now. Raises ``SpecError``.
 
     Stopped services stay stopped, unchanged ones keep their containers, and the backup settings stay. External secrets
     get their old values, and keep them until they are set again.
     """
     assert state.spec is not None
-    old, current = state.specs[generation], state.spec
+    current = state.spec
     seen = {file.external: file.origin for file in external_files(current)}
     services = tuple(
         with_external_files(

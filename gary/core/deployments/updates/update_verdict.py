@@ -12,6 +12,8 @@ from dataclasses import replace
 from gary.core.deployments.containers.restart_backoff import RestartState
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.generations.heads import includes
+from gary.core.deployments.generations.serial_order import last_defining
 from gary.core.deployments.networks.traffic_targets import serves
 from gary.core.deployments.scheduling.assignment import is_wanted
 from gary.core.deployments.scheduling.cluster_view import ClusterView
@@ -121,14 +123,29 @@ def _last_good(state: State, slot: Slot, last: UpdateStatus | None) -> Generatio
     )
     if last is not None and (latest is None or latest.order <= last.generation.order):
         if last.stage is not UpdateStage.OVER:
-            return last.before
+            return _unless_missed(state, slot, last.before, last.generation)
         latest = last.generation
+    if latest is None or all(map(state.versions.is_current, state.active_promises.get(slot, ()))):
+        return None
     name = service_of(slot)
-    fingerprint = None if latest is None else state.versions.fingerprints.get((latest, name))
-    is_outdated = any(not state.versions.is_current(promise) for promise in state.active_promises.get(slot, ()))
-    if not is_outdated or not fingerprint or fingerprint == state.versions.fingerprints.get((state.effective, name)):
+    fingerprint = state.versions.fingerprints.get((_unless_missed(state, slot, latest, latest), name))
+    if not fingerprint or fingerprint == state.versions.fingerprints.get((state.effective, name)):
         return None
     return state.versions.generation_of(slot, {fingerprint})
+
+
+def _unless_missed(state: State, slot: Slot, good: Generation, side: Generation) -> Generation:
+    """Return ``good``, unless a version that wins over it has run on ``slot`` where ``side`` could not see it."""
+    if good not in state.specs or side not in state.specs:
+        return good
+    statuses = {node: own for node in state.members if (own := state.updates.status_of(node, slot))}
+    passed = [each.generation if each.stage is UpdateStage.OVER else each.before for each in statuses.values()]
+    for promise in (each for each in state.by_slot.get(slot, ()) if each.once_healthy):
+        status = statuses.get(promise.node)
+        passed += [promise.generation] if status is None or status.stage is UpdateStage.OVER else []
+    kept = (each for each in passed if each in state.specs and each.instance not in state.removed)
+    missed = (each for each in kept if not includes(side, each, state.registers))
+    return last_defining(state, service_of(slot), (good, *missed))
 
 
 def failed_updates(state: State, view: ClusterView, service: Service) -> list[UpdateStatus]:

@@ -11,12 +11,20 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.core.deployments.documents.fact_values import UNREADABLE, pack, unpack
-from gary.core.deployments.generations.history import add_generation, following, head_of
-from gary.core.deployments.generations.history_records import MERGE, SOME_SERVICES, Cause
+from gary.core.deployments.generations.history import add_generation, following
+from gary.core.deployments.generations.history_records import AUTOMATIC_ROLLBACK, MERGE, SOME_SERVICES, Cause
 from gary.core.deployments.generations.proposals import CheckedSpec
 from gary.core.deployments.generations.register_records import Key, Setting, decode_registers, encode_registers
 from gary.core.deployments.generations.register_values import assembled, faults, values
-from gary.core.deployments.generations.registers import TOMBSTONES_MAX, Head, after_change, merges
+from gary.core.deployments.generations.registers import (
+    TOMBSTONES_MAX,
+    Head,
+    after_change,
+    after_rollback,
+    merges,
+    with_fault,
+)
+from gary.core.deployments.generations.serial_order import head_of
 from gary.model.identity import Generation
 from gary.spec import Dependency, Mode, Mount, MountType, Network, Partition, Port, Spec, restarted
 from gary.spec.changes import scaled
@@ -185,6 +193,47 @@ def test_an_automatic_change_neither_makes_a_winner_lose_nor_a_loser_win() -> No
         assert losers(merge(*heads)) == {(earlier.generation, "web", "definition")}
 
 
+def failed_and_back(old: Head, node: str, changed, at_s: int) -> tuple[Head, Head]:
+    failed = deploy_only(old, node, changed, at_s)
+    back = after(failed, node, AUTOMATIC_ROLLBACK, old.spec)
+    return failed, replace(back, registers=after_rollback(failed, back, {changed.name: old}))
+
+
+@given(STEPS, st.integers(0, 2000), st.sampled_from([service(image="bad"), db("bad")]))
+def test_a_deploy_that_was_rolled_back_leaves_the_definitions_as_if_it_had_never_been(steps, at_s, changed) -> None:
+    (own, *others), _ = run(steps)
+    failed, back = failed_and_back(own, "d" * 32, changed, at_s)
+    key = Key(changed.name, Setting.DEFINITION)
+    for heads in ((back, *others), (failed, back, *others), (merge(back, *others), failed)):
+        assert values(merge(*heads).spec)[key] == values(merge(own, *others).spec)[key]
+        assert (failed.generation, *key) not in losers(merge(*heads))
+    _, decoded = decode_registers(f"{A}/{G1}", unpack(pack(encode_registers(back.registers))))
+    assert decoded.writes[key].brings_back == back.registers.writes[key].brings_back is not None
+
+
+def test_a_command_replaces_the_one_that_a_merge_has_kept_against_a_failed_deploy() -> None:
+    working = deploy_only(FIRST, A, service(image="2"), 1100)
+    merged = merge(working, failed_and_back(FIRST, B, service(image="bad"), 1900)[1])
+    following = deploy_only(working, C, service(image="3"), 1200)
+    assert (merged.spec, losers(merged)) == (working.spec, set())
+    assert (merge(merged, following).spec, losers(merge(merged, following))) == (following.spec, set())
+
+
+def test_a_failed_deploy_does_not_cost_the_new_volume_that_it_has_returned_to_its_turn() -> None:
+    moved = deploy_only(FIRST, B, db("v2"), 1100)
+    _, back = failed_and_back(moved, B, db("v2", image="bad"), 1200)
+    assert merge(back, deploy_only(FIRST, A, db("v1", image="2"), 1900)).spec == moved.spec
+
+
+def test_a_later_command_gains_neither_the_turn_nor_the_time_of_a_failed_deploy() -> None:
+    moved = deploy_only(FIRST, A, db("v3"), 1100)
+    _, back = failed_and_back(FIRST, B, db("v2"), 1200)
+    assert merge(moved, deploy_only(back, B, db("v1", image="2"), 1300)).spec == moved.spec
+    working = deploy_only(FIRST, A, service(image="2"), 1100)
+    _, back = failed_and_back(FIRST, B, service(image="bad"), 1200)
+    assert merge(working, after(back, B, "rollback", FIRST.spec, at_s=1300)).spec == working.spec
+
+
 PORT = {"ingress": (Port(80, host=8080),)}
 ON_BACK = service("api", networks=("back",))
 
@@ -215,7 +264,15 @@ def test_a_write_that_would_make_the_application_invalid_is_overridden_and_the_o
     merged = merge(other, winner)
     assert merged.spec == with_services(winner, service("extra"))
     assert (lost.generation, "api", "definition") in losers(merged)
+    assert all(each.fault for each in merged.registers.overrides if each.key == ("api", "definition"))
     assert merge(merged, other).spec == merged.spec
+
+
+def test_what_only_the_fallback_of_a_refused_merge_drops_has_the_refusal_as_its_cause() -> None:
+    one = deploy_only(deploy_only(FIRST, A, service("api", **PORT), 1100), A, service(image="2"), 1100)
+    _, ((_, refused), (_, fallback), _) = merges([one, deploy_only(FIRST, B, service(image="3"), 1200)])
+    causes = {each.key.service: each.fault for each in with_fault(fallback, refused, "taken").overrides}
+    assert causes == {"api": "taken", "web": ""}
 
 
 def test_a_service_keeps_its_new_volume_although_a_later_write_then_becomes_invalid() -> None:

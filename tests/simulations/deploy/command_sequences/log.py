@@ -20,6 +20,7 @@ SERVICES = ("api", "db", "web")
 SETTINGS = (*(f"{name}.{each}" for name in SERVICES for each in ("version", "replicas", "stopped")), "db.volume")
 """There are two more: ``password`` is the secret in ``web``, and ``restored`` whether ``db`` has the backup's data."""
 EITHER: set[object] = {False, True}
+PLAIN_ROLLBACK = "rollback without a number"
 _LISTED_ACTIONS = ("deploy", "scale", "stop", "start", "rollback", "restore")
 
 _Knowledge = tuple[set[Command], set[Command]]
@@ -44,6 +45,10 @@ class Attempt:
     reply: Mapping[str, Any] = field(default_factory=dict)
     stamp: str = ""
     has_ended: bool = False
+
+    @property
+    def verb(self) -> str:
+        return self.action.split()[0]
 
     @property
     def is_unsaved(self) -> bool:
@@ -71,9 +76,9 @@ class CommandLog:
         """A command that fails must have changed nothing, unless it has timed out or has lost to another."""
         self.spread()
         attempt.heard, attempt.has_ended = self._heard[attempt.host] - {attempt}, True
-        for stamp, origin in self._cluster.origins.items() if attempt.action in _LISTED_ACTIONS else ():
+        for stamp, origin in self._cluster.origins.items() if attempt.verb in _LISTED_ACTIONS else ():
             row, is_new = origin.after[stamp], stamp not in attempt.earlier_stamps
-            if is_new and (row["host"], str(row["action"]).split()[0]) == (attempt.host.name, attempt.action):
+            if is_new and (row["host"], str(row["action"]).split()[0]) == (attempt.host.name, attempt.verb):
                 attempt.stamp = stamp
         if error is not None:
             attempt.command.has_succeeded = False
@@ -157,12 +162,12 @@ class CommandLog:
             on_its_host = (each for each in attempt.after if each.host is attempt.host and each.action == "secret")
             seen = {*self._earlier, *(each.command for each in on_its_host)}
         command.seen, command.maybe_seen = seen, (seen | maybe_seen | unlisted) - {command}
-        if attempt.action == "rollback" and attempt.stamp and command.writes:
+        if attempt.verb == "rollback" and attempt.stamp and command.writes:
             command.writes |= self._rolled_back(attempt)
         before = {setting: values(setting, seen, command.maybe_seen) for setting in command.writes}
         for setting, wanted in command.writes.items() if command.has_succeeded else ():
             may_lack_service = None in wanted and None in before[setting]  # A file drops only what its host has.
-            is_incidental = attempt.action == "rollback" and setting.endswith(("password", "stopped"))
+            is_incidental = attempt.verb == "rollback" and setting.endswith(("password", "stopped"))
             if attempt.action == "remove" or not (may_lack_service or is_incidental):
                 command.asks[setting] = wanted
         if "db.volume" in before and attempt.action != "restore":
@@ -173,11 +178,20 @@ class CommandLog:
         if attempt.is_unsaved:
             command.writes = {}
 
+    def _commands_up_to(self, rows: Mapping[str, Any], number: int) -> _Knowledge:
+        known = [self._known[stamp] for stamp, row in rows.items() if row["generation"] <= number]
+        return set[Command]().union(*(each[0] for each in known)), set[Command]().union(*(each[1] for each in known))
+
     def _rolled_back(self, attempt: Attempt) -> Settings:
-        """Return the settings of the generation with the number in the reply. Stopped services stay stopped."""
+        """Return the settings of the generation with the number in the reply. Stopped services stay stopped.
+
+        A rollback that was given no number also keeps the generations before that one, whichever side has made them.
+        """
         rows, number = self._cluster.origins[attempt.stamp].before, attempt.reply.get("to_generation")
         targets = [self._known[stamp] for stamp, row in rows.items() if number in (None, row["generation"])]
         assert targets, f"{attempt.command.text} has gone to generation {number}, which its host had not listed"
+        if number and attempt.action == PLAIN_ROLLBACK:
+            targets = [self._commands_up_to(rows, number)]
         writes = {each: set().union(*(values(each, *known) for known in targets)) for each in SETTINGS}
         for name in SERVICES:
             now = {bool(each) for each in values(f"{name}.stopped", attempt.command.seen, attempt.command.maybe_seen)}

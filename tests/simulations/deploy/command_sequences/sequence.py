@@ -13,7 +13,7 @@ from typing import Any
 from gary.model.errors import CommandError, ErrorCode
 from simulations.host import Host
 from tests.simulations.deploy.command_sequences.cluster import APP, SECRET, CommandedCluster, Container
-from tests.simulations.deploy.command_sequences.log import EITHER, SERVICES, SETTINGS, CommandLog
+from tests.simulations.deploy.command_sequences.log import EITHER, PLAIN_ROLLBACK, SERVICES, SETTINGS, CommandLog
 from tests.simulations.deploy.command_sequences.oracle import Settings
 from tests.simulations.deploy.command_sequences.rows import Rows
 
@@ -71,8 +71,9 @@ class Sequence:
     def rollback(self, host: int, generation: int | None = None) -> bool:
         """It also brings back an old value of the secret, until the next deploy."""
         self._has_rolled_back = True
+        action, writes = "rollback" if generation else PLAIN_ROLLBACK, {"password": set(self._passwords)}
         with self._step("rollback", host, generation):
-            return self._ask(host, "rollback", {"password": set(self._passwords)}, generation=generation)
+            return self._run(host, action, writes, lambda at: self.cluster.ask(at, "rollback", generation=generation))
 
     def remove(self, host: int) -> bool:
         with self._step("remove", host):
