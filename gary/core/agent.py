@@ -229,7 +229,7 @@ class Agent:
             case "deployment" if deployment is not None:
                 deployment.alarm(alarm.token, now)
             case "rewrite" if deployment is not None:
-                deployment.sync.rewrite()
+                deployment.store.rewrite()
             case "rewrite":
                 here.write_queue.retry()
             case "deadline":
@@ -264,7 +264,7 @@ class Agent:
                 here.events.tell("storage", f"cannot write to disk: {reason}; retrying")
             here.emit([SetAlarm(Alarm("rewrite", "", 0), RETRY_WRITE_S)])
         if (deployment := self._take_writer(token)) is not None:
-            deployment.sync.persist_failed(token, reason)
+            deployment.store.persist_failed(token, reason)
         return self._finish()
 
     def _take_writer(self, token: int) -> Deployment | None:

@@ -86,7 +86,7 @@ class Inbox:
                 here.outbox.send(sender, ContactAnswer(id, missing, age_s, missing not in here.cluster.alive))
             case ContactAnswer():
                 for asking in list(here.deployments.values()):
-                    asking.recruitment.received_contact_answer(sender, message, now)
+                    asking.failover_delay.received_contact_answer(sender, message, now)
             case Invitation():
                 self._received_invitation(sender, message)
             case CertificateExchange(body):
@@ -126,13 +126,13 @@ class Inbox:
             case Sync():
                 deployment.received_sync(sender, message, now)
             case Behind():
-                deployment.sync.received_behind(sender, message, now)
+                deployment.received_behind(sender, message, now)
             case Snapshot():
                 deployment.received_snapshot(sender, message, now)
             case Gone():
                 deployment.received_gone(sender, message, now)
             case Acquaintance():
-                deployment.sync.received_acquaintance(sender, message, now)
+                deployment.unlisted.received_acquaintance(sender, message, now)
             case Dismissed():
                 deployment.received_dismissed(sender, message, now)
             case Offer():
@@ -177,7 +177,7 @@ class Inbox:
             here.counters["invitations_malformed"] += 1
             return
         deployment = here.adopt(id, document)
-        deployment.sync.save(now)
+        deployment.store.save()
         deployment.remove(here.tombstones.instances(id), here.tombstones.received(id), now)
         deployment.received_invitation(sender, invitation, now)
 

@@ -24,6 +24,7 @@ from gary.core.clock import Clock, DelayedCall
 from gary.core.commands.dispatch import Commands
 from gary.core.commands.node_interface import LogReader
 from gary.core.containers.failure_logs import Failures
+from gary.core.containers.launcher import Launcher
 from gary.core.containers.orphans import Orphans
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.document import Document
@@ -195,7 +196,11 @@ class Node:
             self.clock, self.conditions, self.engines, self.questions, self._promised_services, self.observe
         )
         self.storage_checks = StorageChecks(
-            self.clock, self.conditions, self.write_queue, lambda: [each.sync for each in self.deployments.values()]
+            self.clock,
+            self.conditions,
+            self.write_queue,
+            lambda: (each.store.failure for each in self.deployments.values()),
+            lambda: [each.sync for each in self.deployments.values()],
         )
         self.failures = Failures(
             stored.records[Table.DEPLOYMENT],
@@ -284,6 +289,7 @@ class Node:
             self.clock,
         )
         self.supply = ContentManager(self)
+        self.launcher = Launcher(self, self.supply.files)
         self.backups = BackupManager(self)
         self.replicator = ReplicationManager(self, stored.records[Table.DEPLOYMENT])
         self.moves = MoveManager(
@@ -612,9 +618,9 @@ class Node:
         deployment = self.deployments[id] = Deployment(id, document, self, self.clock.now, is_restored=True)
         self.advertising.reservations.invalidate(id)
         if disk_error:
-            deployment.sync.hold_back(disk_error)
+            deployment.store.hold_back(disk_error)
         if is_damaged:
-            deployment.sync.save(self.clock.now)
+            deployment.store.save()
         self.evaluate(id)
 
     def adopt(self, id: DeploymentId, document: Document) -> Deployment:

@@ -134,7 +134,7 @@ class Member:
         self.failures = SimpleNamespace(observe=lambda id, failed: None, being_read=lambda id: set())
         self.addresses = SimpleNamespace(look_soon=lambda id: None, is_handing_over=lambda id: False)
         self.networks = _Networks(self)
-        self.supply = _Supply(self.engines)
+        self.supply, self.launcher = _Supply(), self.engines
         self.secrets = self.backups = SimpleNamespace(look_soon=lambda deployment: None)
         self.key_access = SimpleNamespace(banned_in=lambda state: [], is_needed_by_drill=lambda state: False)
         self.enrolment = SimpleNamespace(former=self.former)
@@ -191,11 +191,11 @@ class Member:
             case Sync():
                 self.deployment.received_sync(sender, message, self.now)
             case Behind():
-                self.deployment.sync.received_behind(sender, message, self.now)
+                self.deployment.received_behind(sender, message, self.now)
             case Snapshot():
                 self.deployment.received_snapshot(sender, message, self.now)
             case Acquaintance():
-                self.deployment.sync.received_acquaintance(sender, message, self.now)
+                self.deployment.unlisted.received_acquaintance(sender, message, self.now)
             case Dismissed():
                 self.deployment.received_dismissed(sender, message, self.now)
 
@@ -205,11 +205,12 @@ class Member:
             effect = self.unwritten.pop(0)
             self.disk.extend(write for write in effect.writes if isinstance(write, AppendChanges | PutSnapshot))
             self.deployment.sync.persisted(effect.token, self.now)
+            self.deployment.epochs.answer_those_behind()
 
     def fail(self) -> None:
         """Fail all pending disk writes."""
         while self.unwritten:
-            self.deployment.sync.persist_failed(self.unwritten.pop(0).token, "no space left")
+            self.deployment.store.persist_failed(self.unwritten.pop(0).token, "no space left")
 
     # The interface that the deployment calls
 
@@ -314,12 +315,6 @@ class _Cluster(_Collaborator):
 
 class _Supply:
     """A fake content manager for which no image or blob is ever missing."""
-
-    def __init__(self, engines: _Engines) -> None:
-        self._engines = engines
-
-    def launch(self, runtime: str, request: StartRequest, *, only_creates: bool = False) -> None:
-        self._engines.launch(runtime, request, only_creates=only_creates)
 
     def lack(self, deployment: DeploymentId, service: Service) -> None:
         return None

@@ -13,6 +13,8 @@ import pytest
 from crdt import MessageLimits
 from crdt.messages import Heads, HeadsPurpose, Push, PushPurpose, decode_message
 from gary.core.access.trust.credentials import VERIFICATION_SECRET_SIZE_BYTES
+from gary.core.deployments.documents.document_peers import DocumentPeers
+from gary.core.deployments.documents.document_store import DocumentStore
 from gary.core.deployments.documents.document_sync import COMPARE_S, DocumentSync
 from gary.core.deployments.documents.members import MemberRole
 from gary.core.deployments.documents.membership_proofs import digest, proof_of_instance, proofs
@@ -364,7 +366,8 @@ def test_an_orphan_query_is_answered_only_with_a_proof_of_the_current_instance()
 def test_only_the_invited_node_can_acknowledge_the_document() -> None:
     host = group(A, B)[A]
     host.present = [A, B, C, X]
-    sync = DocumentSync(ID, host.document, host, frozenset, host.now, is_restored=False)
+    store = DocumentStore(ID, host.document, host, frozenset, is_restored=False)
+    sync = DocumentSync(ID, host, store, DocumentPeers(ID, host, store), host.now, is_restored=False)
     done: list[tuple[str, ...]] = []
     sync.durable(host.document.replica.heads()[0], lambda: 2).then(done.append, pytest.fail)
     sync.snapshot_sent(7, C, 1)

@@ -70,7 +70,7 @@ class ClosedSlots:
 
     def advance(self) -> None:
         deployment, wanted = self._deployment, self._containers()
-        if deployment.sync.unwritten:  # After a crash, a load is repeated unless its end is on disk.
+        if deployment.store.unwritten:  # After a crash, a load is repeated unless its end is on disk.
             wanted = {**self._applied, **wanted}
         self._wanted = wanted
         if not self._is_busy and (self._is_due or (wanted != self._applied and not self._error)):

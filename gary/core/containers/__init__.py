@@ -1,1 +1,1 @@
-"""This host's containers and logs that outlast their deployments or replicas."""
+"""This host's containers, whatever their deployment: their start, and what outlasts a deployment or a replica."""

@@ -1,7 +1,8 @@
 """Manage one deployment on one of its member nodes.
 
-``DocumentSync`` stores and syncs the deployment's document, ``LocalSlots`` knows this node's containers,
-``Recruitment`` finds nodes for unassigned slots, ``Inviter`` invites them, and ``Departure`` ends memberships.
+``DocumentStore`` keeps the deployment's document on disk, ``DocumentSync`` exchanges it with the ``DocumentPeers``, and
+``DocumentEpochs`` compacts it. ``LocalSlots`` knows this node's containers. ``Recruitment`` finds nodes for unassigned
+slots and ``MemberSearch`` the other members, ``Inviter`` invites them, and ``Departure`` ends memberships.
 ``Deployment`` passes inputs to these and smaller parts, and combines them in ``evaluate``.
 
 ``evaluate`` is level-triggered. After any input it reads the whole state again, decides with the functions in
@@ -27,11 +28,15 @@ from gary.core.deployments.containers.resting_slots import DueSlots, RestingSlot
 from gary.core.deployments.containers.stopping import NetworkState
 from gary.core.deployments.containers.supervisor import SlotSupervisor
 from gary.core.deployments.documents.document import Document
+from gary.core.deployments.documents.document_epochs import DocumentEpochs
+from gary.core.deployments.documents.document_peers import DocumentPeers
+from gary.core.deployments.documents.document_store import DocumentStore
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.members import MemberRole
 from gary.core.deployments.documents.membership_proofs import digest, proof_of_instance
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.documents.unlisted_nodes import UnlistedNodes
 from gary.core.deployments.generations.automatic_deploys import AutomaticDeploys
 from gary.core.deployments.generations.deploy_notices import DeployNotices
 from gary.core.deployments.networks.attachments import record_shared_endpoints, slots_to_reconnect
@@ -46,9 +51,12 @@ from gary.core.deployments.scheduling.assignment import (
 )
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.departure import Departure
+from gary.core.deployments.scheduling.failover_delay import FailoverDelay, Timeouts
 from gary.core.deployments.scheduling.inviter import Inviter
+from gary.core.deployments.scheduling.member_search import MemberSearch
+from gary.core.deployments.scheduling.pending_invitations import PendingInvitations
 from gary.core.deployments.scheduling.placement import requirement
-from gary.core.deployments.scheduling.volunteer_search import Recruitment
+from gary.core.deployments.scheduling.volunteer_search import Placement, Recruitment
 from gary.core.deployments.status.member_losses import MemberLosses
 from gary.core.deployments.status.problem_log import ProblemLog
 from gary.core.deployments.updates.holdings import held_host_ports
@@ -59,7 +67,7 @@ from gary.core.deployments.volumes.home_nodes import uses_data
 from gary.core.deployments.volumes.home_records import RetainedDataReport, inherit_homes
 from gary.core.host.resources import Requirement
 from gary.core.io.effects import Alarm, SetAlarm
-from gary.core.messaging.messages import Acceptance, Dismissed, Gone, Invitation, Snapshot, Sync, Without
+from gary.core.messaging.messages import Acceptance, Behind, Dismissed, Gone, Invitation, Snapshot, Sync, Without
 from gary.core.nodes.cluster import NodeChange
 from gary.core.storage.write_queue import After
 from gary.model.identity import DeploymentId, NodeId, Slot
@@ -88,34 +96,41 @@ class Deployment:
         is_restored: bool,
     ) -> None:
         self.id = id
-        self.sync = DocumentSync(
-            id, document, here, lambda: self.local_slots.slots_here(self.state), now, is_restored=is_restored
+        self.store = store = DocumentStore(
+            id, document, here, lambda: self.local_slots.slots_here(self.state), is_restored=is_restored
         )
-        self.data_gate = DataGate(id, here, self.sync)
-        self._findings = FindingPublisher(id, here, self.sync)
+        self.peers = DocumentPeers(id, here, store)
+        self.sync = sync = DocumentSync(id, here, store, self.peers, now, is_restored=is_restored)
+        self.unlisted = UnlistedNodes(id, here, store, self.peers, sync)
+        self.epochs = DocumentEpochs(id, here, store, sync)
+        self.data_gate = DataGate(id, here, store)
+        self._findings = FindingPublisher(id, here, store, sync)
         self._renumbering = Renumbering(id, here)
-        self._drains = Drains(id, here, self.sync, self.view, lambda: self.network_state)
-        self.recruitment = Recruitment(id, here, self._renumbering, self.sync)
-        slots = LocalSlots(id, here, self.sync, self._renumbering, self.view)
+        self._drains = Drains(id, here, store, sync, self.view, lambda: self.network_state)
+        waits = Timeouts().at(here.pace)
+        self.failover_delay, pending = FailoverDelay(here, waits), PendingInvitations(here, waits)
+        self._members = MemberSearch(id, here, sync, self.failover_delay, pending)
+        self.recruitment = Recruitment(id, here, waits, self._renumbering, self.failover_delay, pending, self._members)
+        slots = LocalSlots(id, here, store, sync, self._renumbering, self.view)
         self.local_slots: LocalSlots = slots
-        self._watch = ContainerWatch(id, here, self.sync, slots)
-        self._promises = PromiseKeeper(id, here, self.sync, slots)
-        self._supervisor = SlotSupervisor(id, here, self.sync, slots, self._drains)
-        self.resting = RestingSlots(id, here, self.sync, slots)
+        self._watch = ContainerWatch(id, here, store, slots)
+        self._promises = PromiseKeeper(id, here, sync, slots)
+        self._supervisor = SlotSupervisor(id, here, store, sync, slots, self._drains)
+        self.resting = RestingSlots(id, here, store, sync, slots)
         self.handover = slots.handover
         self.memory = ReplicaMemory(
-            id, here, self.sync, self.view, slots.operations.newcomers, slots.updater.starting_first
+            id, here, store, sync, self.view, slots.operations.newcomers, slots.updater.starting_first
         )
-        self.departure = Departure(id, here, self.sync, slots, self.view)
-        self.inviter = Inviter(id, here, self.sync, self.departure, self.view, self.evaluate)
+        self.departure = Departure(id, here, store, sync, slots, self.view)
+        self.inviter = Inviter(id, here, store, self.peers, sync, self.epochs, self.departure, self.view, self.evaluate)
         self._node = here
         self._notices = DeployNotices(here, document.state)
         self._losses = MemberLosses(here)
         self._problems = ProblemLog(here)
-        self._deploys = AutomaticDeploys(id, here, self.sync, self.view)
-        self._retained_data = RetainedDataReport(id, here, self.sync, self.view)
+        self._deploys = AutomaticDeploys(id, here, store, sync, self.view)
+        self._retained_data = RetainedDataReport(id, here, store, sync, self.view)
         self._network_state = NetworkState()
-        self._stop_order = StopOrder(id, here, self.sync, slots)
+        self._stop_order = StopOrder(id, here, store, sync, slots)
         self._alarm_at = 0.0
         self._alarm_token = 0
         self._evaluate_at = now
@@ -128,7 +143,7 @@ class Deployment:
 
     @property
     def document(self) -> Document:
-        return self.sync.document
+        return self.store.document
 
     @property
     def state(self) -> State:
@@ -141,7 +156,7 @@ class Deployment:
     @property
     def unwritten(self) -> int:
         """The number of writes that are not on disk yet."""
-        return self.sync.unwritten
+        return self.store.unwritten
 
     @property
     def local_state(self) -> State:
@@ -175,15 +190,28 @@ class Deployment:
     # Messages about the document
 
     def received_sync(self, sender: NodeId, sync: Sync, now: float) -> None:
-        if self.sync.received_sync(sender, sync, now) and not self._defer_until_written() and not self.defer_news():
+        if not self.peers.includes(sender):
+            is_news = self.unlisted.refuse(sender, now)
+        elif sync.epoch != self.store.document.epoch:
+            is_news = self.epochs.received_other_epoch(sender, sync.epoch, now)
+        else:
+            is_news = self.sync.received_sync(sender, sync, now)
+        if is_news and not self._defer_until_written() and not self.defer_news():
             self._node.evaluate_changes(self.id)
 
+    def received_behind(self, sender: NodeId, request: Behind, now: float) -> None:
+        if self.peers.includes(sender):
+            self.epochs.received_behind(sender, request)
+        else:
+            self.unlisted.refuse(sender, now)
+
     def received_snapshot(self, sender: NodeId, message: Snapshot, now: float) -> None:
-        if self.sync.received_snapshot(sender, message, now):
+        is_peer = self.peers.includes(sender)
+        if self.epochs.received_snapshot(sender, message) if is_peer else self.unlisted.refuse(sender, now):
             self.evaluate(now)
 
     def received_dismissed(self, sender: NodeId, message: Dismissed, now: float) -> None:
-        if self.sync.received_dismissed(sender, message):
+        if self.unlisted.received_dismissed(sender, message):
             self._drop_document()
         else:
             self.evaluate(now)
@@ -196,7 +224,7 @@ class Deployment:
         """
         own = sorted({generation.instance for generation in self.state.specs})
         removed = [instance for instance in own if digest(instance) in message.digests]
-        if not self.sync.is_peer(sender):
+        if not self.peers.includes(sender):
             is_named, here = sender in self.state.members, self._node.node
             known = [
                 instance
@@ -204,7 +232,7 @@ class Deployment:
                 if not is_named and proof_of_instance(instance, sender, here) in message.proofs
             ]
             if not known:
-                self.sync.refuse(sender, now)
+                self.unlisted.refuse(sender, now)
                 return
             removed = known
         self.remove(removed, message.received, now)
@@ -231,8 +259,8 @@ class Deployment:
 
     def received_invitation(self, sender: NodeId, invitation: Invitation, now: float) -> None:
         """Accept the offered slots that this node can run, record them, and reply once the record is on disk."""
-        if not self.sync.is_peer(sender):
-            self.sync.refuse(sender, now)
+        if not self.peers.includes(sender):
+            self.unlisted.refuse(sender, now)
             self.evaluate(now)
             return
         state, view, draft = self.state, self.view(), self.document.draft()
@@ -284,12 +312,12 @@ class Deployment:
         A member that joins or comes back is asked for its changes.
         """
         if change is NodeChange.CAME:
-            self.sync.node_came(node, now)
+            self.unlisted.node_came(node, now)
         self._losses.member_changed(self.state, node, change)
         may_help = change is not NodeChange.WENT and self.recruitment.end_backoff()
         if change is NodeChange.CAPACITY:
             return may_help
-        is_looking = self.recruitment.is_looking or self.recruitment.needs_other_zone
+        is_looking = self.recruitment.is_looking or self._members.needs_other_zone
         may_help = may_help or (change is not NodeChange.WENT and is_looking)
         state = self.state
         is_known = node in state.members or node in self._node.cluster.owners(self.id)
@@ -298,8 +326,11 @@ class Deployment:
 
     def persisted(self, token: int, now: float) -> None:
         """Handle the completion of a disk write."""
-        is_own = self.sync.is_writing_own
-        if self.sync.persisted(token, now) and (is_own or not self.defer_news()):
+        is_own = self.store.is_writing_own
+        if not self.sync.persisted(token, now):
+            return
+        self.epochs.answer_those_behind()
+        if is_own or not self.defer_news():
             self._node.evaluate_changes(self.id)
 
     def alarm(self, token: int, now: float) -> None:
@@ -406,7 +437,7 @@ class Deployment:
             self.memory.follow_containers()
             if self._deploys.roll_back(now):
                 wake_up.by(now)
-            self.sync.consider_next_epoch(live_members(state, self.view()), now)
+            self.epochs.consider_next(live_members(state, self.view()))
         self.sync.check_waiting()
         self.resting.end(wake_up)
         self._evaluations.pause(self._pause_s())
@@ -448,7 +479,7 @@ class Deployment:
         if state.is_shared_resource and self.sync.is_synced:
             record_shared_endpoints(self.id, self._node, state, draft)
         self.departure.forget_lost_members(state, view, draft, now)
-        placement = self.recruitment.recruit(state, view, draft, now, wake_up)
+        placement = self._recruit(state, view, draft, now, wake_up)
         own = (*placement.own, *self._advance_take_over(state, view, containers, draft, now, wake_up))
         for slot in own:
             self.local_slots.admission.claim(draft, state, view, slot)
@@ -463,6 +494,14 @@ class Deployment:
         self._problems.consider(self.id, self.state, view, wake_up)
         self.departure.consider(view, containers, now, wake_up)
 
+    def _recruit(self, state: State, view: ClusterView, draft: Draft, now: float, wake_up: WakeUp) -> Placement:
+        """Look for nodes to run slots or to be members, unless this node is expelled, on hold or cannot write."""
+        if self._node.is_expelled or self._node.is_on_hold or self.store.failure:
+            return Placement()
+        placement = self.recruitment.place(state, view, draft, now, wake_up)
+        members = self._members.choose(state, view, draft, now, wake_up, is_placing=self.recruitment.is_placing)
+        return replace(placement, invited={**dict.fromkeys(members, ()), **placement.invited})
+
     def _advance_take_over(
         self, state: State, view: ClusterView, containers: Containers, draft: Draft, now: float, wake_up: WakeUp
     ) -> Sequence[Slot]:
@@ -473,7 +512,7 @@ class Deployment:
             return ()
         from gary.core.deployments.containers.take_over import TakeOverSteps, unclaimed_slots
 
-        steps = local_slots.take_over or TakeOverSteps(self.id, self._node, self.sync, self.evaluate)
+        steps = local_slots.take_over or TakeOverSteps(self.id, self._node, self.store, self.evaluate)
         local_slots.take_over = steps
         if not self.sync.is_synced:  # The application may have been removed meanwhile.
             return ()
@@ -520,7 +559,7 @@ class Deployment:
         self._is_emptied = self._supervisor.stop_all(state, self._stop_order.waiting(now, wake_up))
         self.sync.end_waiting()
         nothing_is_left = self._is_emptied and self._node.networks.are_gone(self.id, state.before_removal.network.own)
-        if nothing_is_left and not self.sync.unwritten:
+        if nothing_is_left and not self.store.unwritten:
             if state.drill is not None and not self._node.backups.delete_drill_data(self.id):
                 return
             self._is_dropped = True

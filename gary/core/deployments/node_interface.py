@@ -144,11 +144,6 @@ class ContentProvider(Protocol):
     def check(self, deployment: DeploymentId, service: Service) -> bool:
         """Whether the service's image and files were recently seen on this node. A stale result starts a new check."""
 
-    def launch(self, runtime: str, request: StartRequest, *, only_creates: bool = False) -> None:
-        """Prepare the container's mounts and then start it, or only create it. The result is reported to the
-        deployment.
-        """
-
     def hand_over(self, deployment: DeploymentId) -> bool:
         """Prepare to leave the deployment. Return whether enough other nodes have its images and files."""
 
@@ -157,6 +152,11 @@ class ContentProvider(Protocol):
 
     def look_soon(self, deployment: DeploymentId) -> None:
         """Schedule a check of the images and files that the deployment needs, because they may have changed."""
+
+
+class ContainerLauncher(Protocol):
+    def launch(self, runtime: str, request: StartRequest, *, only_creates: bool) -> None:
+        """Prepare the container's mounts and then start it, or only create it. The deployment gets the result."""
 
 
 class DiskCheck(Protocol):
@@ -325,6 +325,9 @@ class MemberNode(Protocol):
 
     @property
     def supply(self) -> ContentProvider: ...
+
+    @property
+    def launcher(self) -> ContainerLauncher: ...
 
     @property
     def moves(self) -> Mover: ...

@@ -167,9 +167,6 @@ class SyncedDocument(Protocol):
     """What the checks need of a deployment's ``DocumentSync``."""
 
     @property
-    def failure(self) -> str: ...
-
-    @property
     def is_confirmed(self) -> bool: ...
 
     def compare(self, now: float) -> None: ...
@@ -182,11 +179,17 @@ class StorageChecks:
     """
 
     def __init__(
-        self, clock: Clock, conditions: Conditions, queue: WriteQueue, documents: Callable[[], list[SyncedDocument]]
+        self,
+        clock: Clock,
+        conditions: Conditions,
+        queue: WriteQueue,
+        failures: Callable[[], Iterable[str]],
+        documents: Callable[[], list[SyncedDocument]],
     ) -> None:
         self._clock = clock
         self._conditions = conditions
         self._queue = queue
+        self._failures = failures
         self._documents = documents
         self._next_check = DelayedCall(clock, WRITE_CHECK_S, self._check)
         self._hang = ""
@@ -202,10 +205,9 @@ class StorageChecks:
             self._next_check.schedule()
 
     def _check(self) -> None:
-        documents = self._documents()
-        if error := self._hang or self._queue.failure or next((each.failure for each in documents if each.failure), ""):
+        if error := self._hang or self._queue.failure or next(filter(None, self._failures()), ""):
             self._resyncs_left = RESYNC_CHECKS_MAX
-        elif self._resyncs_left and (behind := [each for each in documents if not each.is_confirmed]):
+        elif self._resyncs_left and (behind := [each for each in self._documents() if not each.is_confirmed]):
             self._resyncs_left -= 1
             for document in behind:
                 document.compare(self._clock.now)

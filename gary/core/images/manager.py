@@ -12,12 +12,11 @@ from gary.core.deployments.node_interface import MissingContent
 from gary.core.images.artifacts import is_all_known
 from gary.core.images.deployment_content import DeploymentContent
 from gary.core.images.io_requests import Keep
-from gary.core.images.mount_preparer import MountPreparer
+from gary.core.images.mounted_files import MountedFiles
 from gary.core.images.node_interface import ContentNode
 from gary.core.images.staging import Staging
 from gary.core.images.tickets import Tickets
-from gary.model.identity import DeploymentId, Slot
-from gary.runtime.base import StartRequest
+from gary.model.identity import DeploymentId
 from gary.spec import Service
 from gary.transfer.base import Content, Image
 
@@ -39,7 +38,7 @@ class ContentManager:
         self._contents: dict[DeploymentId, DeploymentContent] = {}
         self._touched: dict[DeploymentId, None] = {}
         self._staged = Staging(here, self._staging_changed)
-        self._preparing = MountPreparer(here)
+        self.files = MountedFiles(here)
         self._kept: Needed = {}
         self._sweep_at_s = math.inf
         self._lost: list[DeploymentId] = []
@@ -61,7 +60,7 @@ class ContentManager:
             self._staged.forget(deployment)
         self._lost = []
         self._collect_garbage(is_sweep=True)
-        self._preparing.consider((), is_sweep=False)
+        self.files.consider((), is_sweep=False)
 
     def content_of(self, deployment: DeploymentId) -> DeploymentContent:
         """Return the up-to-date images and files of a deployment that this node is a member of."""
@@ -109,13 +108,6 @@ class ContentManager:
             return False
         return True
 
-    def launch(self, runtime: str, request: StartRequest, *, only_creates: bool = False) -> None:
-        self._preparing.launch(runtime, request, only_creates=only_creates)
-
-    def progress(self, deployment: DeploymentId) -> dict[Slot, str]:
-        """Return a progress line for each replica whose mounted files are being unpacked on this node."""
-        return self._preparing.progress(deployment)
-
     def hand_over(self, deployment: DeploymentId) -> bool:
         is_deploying = not self._node.advertising.is_leaving and self._staged.is_under_way(deployment)
         return not is_deploying and self.content_of(deployment).hand_over()
@@ -134,7 +126,7 @@ class ContentManager:
             return
         self.tickets.check(self._touched)
         stocks = [self.content_of(id) for id in self._touched if id in self._node.deployments]
-        self._preparing.consider(self._touched, is_sweep=is_sweep)
+        self.files.consider(self._touched, is_sweep=is_sweep)
         self._staged.forget_deployed()
         has_changed = any(self._needed_by(id) != self._kept.get(id, ()) for id in self._touched)
         self._touched.clear()

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import math
 import secrets
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
@@ -24,7 +25,7 @@ from gary.runtime.docker.bridges import Bridges
 from gary.runtime.docker.connection import NAME, START_S_MAX, Connection, Refused
 from gary.runtime.docker.errors import shorten_error
 from gary.runtime.docker.inventory import Inventory, remember
-from gary.runtime.docker.log_rotation import LogRotation
+from gary.runtime.docker.log_rotation import default_rotation
 from gary.runtime.docker.volume_links import create_volume
 from gary.runtime.errors import (
     EngineUnavailable,
@@ -41,21 +42,30 @@ if TYPE_CHECKING:
 
 
 class Creation:
+    """Creates the containers of one engine. ``deleting`` gets the ID of a container that is created again."""
+
     def __init__(
         self,
         connection: Connection,
         inventory: Inventory,
         bridges: Bridges,
-        log_rotation: LogRotation,
+        deleting: Callable[[str], None],
         projects: Callable[[], DockerProjects],
     ) -> None:
         self._connection = connection
         self._inventory = inventory
         self._bridges = bridges
-        self._log_rotation = log_rotation
+        self._deleting = deleting
         self._projects = projects
         self._request = partial(connection.query, limit_s=START_S_MAX)
         self._named_images: SharedLookups[Mapping[str, Any]] = SharedLookups()
+        self._log_settings: Mapping[str, Any] | None = None
+        """The settings to add to a container without any, or None if the engine's own are unknown."""
+        self._log_lock = asyncio.Lock()
+
+    def forget_log_settings(self) -> None:
+        """Find out the engine's settings again. They change only when it restarts."""
+        self._log_settings = None
 
     async def create_from(self, image: FoundImage, request: StartRequest, *, runs: bool) -> str:
         """Create a container from the image's readable name, or from its id if the tag has just been moved."""
@@ -104,11 +114,35 @@ class Creation:
                 container_config.executions(service.pre_stop)
             )
             parameters = {"name": request.name} | ({"platform": service.platform} if service.platform else {})
-            created = await self._log_rotation.create(parameters, body)
+            created = await self._send(parameters, body)
             container_id = str(created["Id"])
             if warning := container_config.warning_in(created):
                 remember(self._inventory.warnings, container_id, warning)
             return container_id
+
+    async def _send(self, parameters: Mapping[str, str], body: Mapping[str, Any]) -> Any:
+        """Send ``containers/create``, and return the response. The caller limits the time.
+
+        The engine's first container is created without log options, and again with a limit if it got none.
+        """
+        request = partial(self._connection.query, limit_s=math.inf)
+
+        async def create_with(settings: Mapping[str, Any]) -> Any:
+            data = {**body, "HostConfig": {**body["HostConfig"], **settings}}
+            return await request("POST", "containers/create", params=parameters, data=data)
+
+        if "LogConfig" in body["HostConfig"]:
+            return await create_with({})
+        async with self._log_lock:
+            if (settings := self._log_settings) is None:
+                created = await create_with({})
+                inspected = await request("GET", f"containers/{created['Id']}/json")
+                settings = self._log_settings = default_rotation(inspected, is_podman=self._connection.is_podman)
+                if not settings:
+                    return created
+                self._deleting(created["Id"])
+                await request("DELETE", f"containers/{created['Id']}")
+        return await create_with(settings)
 
     async def _ensure_volumes(self, request: StartRequest, image: Mapping[str, Any]) -> Sequence[Mount]:
         """Create the container's missing volumes, and return its mounts with the volume names filled in."""

@@ -39,7 +39,6 @@ from gary.runtime.docker.images import REGISTRY_S_MAX, DockerImages
 from gary.runtime.docker.inventory import Inventory
 from gary.runtime.docker.lifecycle import Lifecycle
 from gary.runtime.docker.log_reader import LogReader
-from gary.runtime.docker.log_rotation import LogRotation
 from gary.runtime.docker.network_checks import DockerNetworkChecks
 from gary.runtime.docker.other_writers import OtherWriters
 from gary.runtime.docker.pull_stream import Pulls
@@ -93,8 +92,9 @@ class DockerRuntime:
         self._pulls = Pulls(connection, pull_silence_s_max, lambda: self.data_root)
         self._images = DockerImages(connection, self._pulls.pull_now, registry_s_max)
         self._bridges = Bridges(connection)
-        self._log_rotation = LogRotation(connection, lambda id: self._events.expect(id, "destroy"))
-        self._creation = Creation(connection, self._inventory, self._bridges, self._log_rotation, self.projects)
+        self._creation = Creation(
+            connection, self._inventory, self._bridges, lambda id: self._events.expect(id, "destroy"), self.projects
+        )
         self._lifecycle = Lifecycle(
             connection,
             inventory=self._inventory,
@@ -113,7 +113,7 @@ class DockerRuntime:
 
     def _set_version(self, version: Mapping[str, Any]) -> None:
         self._images.learn(version)
-        self._log_rotation.forget()
+        self._creation.forget_log_settings()
 
     def network_checks(self) -> DockerNetworkChecks:
         return DockerNetworkChecks(

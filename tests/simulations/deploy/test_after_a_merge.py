@@ -55,7 +55,7 @@ class Sides:
 
     def compact(self) -> None:
         (deployment,) = self.one.agent.deployments.values()
-        self.cluster.act(self.one, lambda agent, now: deployment.sync.begin_epoch(now) or agent.here.take_effects())
+        self.cluster.act(self.one, lambda agent, now: deployment.epochs.begin_next() or agent.here.take_effects())
         self.cluster.run(5.0)
 
     def outcomes(self) -> list[str]:

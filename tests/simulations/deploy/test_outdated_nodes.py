@@ -88,7 +88,7 @@ def forgotten(cluster: Cluster, host: Host, meanwhile: Callable[[], object]) -> 
         cluster.driver.skip_time(each, FORGET_AFTER_S)
     assert cluster.run_until(lambda: state_on(first).is_gone(node), 130.0, 5.0)
     (deployment,) = first.agent.deployments.values()
-    cluster.act(first, lambda agent, now: deployment.sync.begin_epoch(now) or agent.here.take_effects())
+    cluster.act(first, lambda agent, now: deployment.epochs.begin_next() or agent.here.take_effects())
     return cluster.heal
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from gary.core.deployments.scheduling.assignment import live_members
-from gary.core.deployments.scheduling.volunteer_search import WITNESS_DELAY_S
+from gary.core.deployments.scheduling.member_search import WITNESS_DELAY_S
 from gary.spec import Constraint, Spec
 from simulations.cluster import Cluster
 from tests.simulations.support import app, cluster_of, settled

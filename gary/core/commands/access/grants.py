@@ -76,8 +76,7 @@ async def grant(here: CommandedNode, command: Command, deployment: Deployment) -
     message = f"granted the key {key.hex()} the role {role}" if is_granted else f"revoked the key {key.hex()}"
     here.events.tell("grant", message, deployment=deployment.name)
     if instances:  # Any member may be serving the key, so sync every second until all live ones have the change.
-        replication = deployment.sync
-        here.tasks.timeout(replication.durable(change, lambda: 1 + len(replication.live_peers())), SPREAD_S)
+        here.tasks.timeout(deployment.sync.durable(change, lambda: 1 + len(deployment.peers.live())), SPREAD_S)
     deployment.evaluate(now)
     await saved
     if (wider := here.key_access.grant(key)) is not None and not (is_granted and role >= wider.role):

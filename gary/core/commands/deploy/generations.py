@@ -143,7 +143,7 @@ def store_new(here: CommandedNode, id: DeploymentId, document: Document) -> tupl
     check_not_purging(here, id, document.state.name)
     change = document.replica.heads()[0]
     deployment = here.adopt(id, document)
-    deployment.sync.save(here.clock.now)
+    deployment.store.save()
     here.events.tell("deploy", f"generation 1 was deployed by {here.settings.name}", deployment=deployment.name)
     return deployment, change
 
@@ -197,7 +197,7 @@ async def update(
     if command.has_flag("dry_run"):
         return {**planned, "notes": planned["notes"] + await disk_notes(here, deployment, spec)}
     # A repeated command finds its own earlier change in memory, even if the disk has refused it.
-    may_be_unsaved = state.effective.author == here.node and deployment.sync.unwritten
+    may_be_unsaved = state.effective.author == here.node and deployment.store.unwritten
     planned = _stamped_until_pinned(planned, state)
     if not (is_new or may_be_unsaved):
         return planned
@@ -233,7 +233,7 @@ async def _must_be_stated(here: CommandedNode, deployment: Deployment, command: 
         return True
     if not set(state.holders).issubset(deployment.view().alive):
         return True
-    if len(state.holders) == 1 or command.has_flag("dry_run") or deployment.sync.failure:
+    if len(state.holders) == 1 or command.has_flag("dry_run") or deployment.store.failure:
         return False
     deployment.sync.ask_all(here.clock.now)
     await wait_for_sync(here, deployment)
@@ -311,7 +311,7 @@ async def _when_durable(
         return {**answer, "durable_on": sorted(map(here.cluster.display_name, await durable))}
     message = f"the change is not saved on {enough()} nodes yet; this node keeps trying"
     hint = f"'{shell_command('gary status {}', deployment.name)}' shows what is missing"
-    if deployment.sync.failure:
-        message = f"this node cannot write to its disk: {deployment.sync.failure}"
+    if deployment.store.failure:
+        message = f"this node cannot write to its disk: {deployment.store.failure}"
         hint = "free up disk space; the agent retries automatically"
     raise TimedOut("\n".join([message, *answer["warnings"]]), hint)

@@ -229,7 +229,7 @@ class _Examination:
         here = self._node
         failures = [
             here.write_queue.failure,
-            *(deployment.sync.failure for deployment in here.deployments.values()),
+            *(deployment.store.failure for deployment in here.deployments.values()),
         ]
         rooms = filter(None, map(here.cluster.room, here.cluster.alive))
         return HostFacts(

@@ -91,7 +91,7 @@ def _reason_not_to_begin(here: CommandedNode, group: Group) -> str:
         return "a restore of the application is not finished"
     if here.backups.is_saving(local.deployment.id):
         return "a backup of the application is running; try again when it has ended"
-    if failure := local.deployment.sync.failure:
+    if failure := local.deployment.store.failure:
         return f"its node cannot write to disk: {failure}"
     return group.home.failure() or data_left_behind(local.state, local.slots)
 

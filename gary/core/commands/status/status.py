@@ -158,7 +158,7 @@ async def report(here: CommandedNode, command: Command, deployment: Deployment) 
     state, view = deployment.state, deployment.view()
     situation = current_assignments(state, view)
     declined = deployment.recruitment.missing_report(limit_unassigned(situation) if command["brief"] else situation)
-    trouble = f"cannot write to disk: {deployment.sync.failure}" if deployment.sync.failure else ""
+    trouble = f"cannot write to disk: {deployment.store.failure}" if deployment.store.failure else ""
     used = {here.engines.runtime_for(service) for service in state.services.values()}
     address = here.swim.address.rpartition(":")[0]
     present = (*here.engines.containers(deployment.id), *here.engines.living(deployment.id))
@@ -174,7 +174,7 @@ async def report(here: CommandedNode, command: Command, deployment: Deployment) 
         trouble,
         sizes=sizes_of(deployment, here.node, sizes),
     )
-    for slot, text in here.supply.progress(deployment.id).items():
+    for slot, text in here.supply.files.progress(deployment.id).items():
         report["reasons"][slot] = report_json.reported(Reason(text))
     if engines_down := [runtime for runtime in here.engines.away() if runtime in used]:
         report["engines_down"] = engines_down

@@ -146,7 +146,7 @@ async def begin(here: CommandedNode, command: Command, deployment: Deployment) -
 def _reason_not_to_begin(here: CommandedNode, deployment: Deployment, move: DataMove) -> str:
     if here.deployments.get(deployment.id) is not deployment or deployment.state.is_removed:
         return "the application was removed"
-    if failure := deployment.sync.failure:
+    if failure := deployment.store.failure:
         return f"its node cannot write to disk: {failure}"
     if here.backups.is_saving(deployment.id):
         return "a backup of the application is running; try again when it has ended"

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
+from gary.core.deployments.documents.document_store import DocumentStore
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.address_keys import may_overlap
@@ -75,12 +76,14 @@ class Drains:
         self,
         id: DeploymentId,
         here: MemberNode,
+        store: DocumentStore,
         sync: DocumentSync,
         view: Callable[[], ClusterView],
         network_state: Callable[[], State],
     ) -> None:
         self._id = id
         self._node = here
+        self._store = store
         self._sync = sync
         self._view = view
         self._network_state = network_state
@@ -116,7 +119,7 @@ class Drains:
     def _has_proxy(self) -> bool:
         """Whether a cluster socket may list the deployment's containers."""
         shared = self._node.networks.shared(self._network_state()).values()
-        return self._sync.state.network.has_proxy or any(network.state.network.has_proxy for network in shared)
+        return self._store.state.network.has_proxy or any(network.state.network.has_proxy for network in shared)
 
     def when_replicated(self, until_s: float) -> Wait:
         """Return a function that tells whether all live members have stored the current document.
@@ -126,13 +129,13 @@ class Drains:
 
         def enough() -> int:
             view = self._view()
-            return len(set(live_members(self._sync.state, view)) - view.unwritable)
+            return len(set(live_members(self._store.state, view)) - view.unwritable)
 
         def give_up(now: float) -> None:
             for wait in waits:
                 wait.cancel()
 
-        waits = [self._sync.durable(head, enough) for head in sorted(self._sync.document.replica.heads())]
+        waits = [self._sync.durable(head, enough) for head in sorted(self._store.document.replica.heads())]
         self._node.clock.after(until_s - self._node.clock.now, give_up)
         self._sync.check_waiting()
         return lambda: all(wait.is_done and wait.error is None for wait in waits)

@@ -21,7 +21,7 @@ from gary.core.deployments.containers.restart_backoff import (
     settles_at_s,
 )
 from gary.core.deployments.containers.resting_slots import DueSlots
-from gary.core.deployments.documents.document_sync import DocumentSync
+from gary.core.deployments.documents.document_store import DocumentStore
 from gary.core.deployments.documents.fact_values import REASON_LENGTH_MAX
 from gary.core.deployments.documents.promises import Promise
 from gary.core.deployments.documents.state import State
@@ -40,10 +40,10 @@ from gary.spec import RestartCondition
 class ContainerWatch:
     """The first step of an evaluation. It changes only what ``slots`` remembers, and writes nothing to the document."""
 
-    def __init__(self, id: DeploymentId, here: MemberNode, sync: DocumentSync, slots: LocalSlots) -> None:
+    def __init__(self, id: DeploymentId, here: MemberNode, store: DocumentStore, slots: LocalSlots) -> None:
         self._id = id
         self._node = here
-        self._sync = sync
+        self._store = store
         self._slots = slots
         self._restart_states, self._operations, self._outages = slots.restart_states, slots.operations, slots.outages
         self._schedules, self._manual_stops, self._handover = slots.schedules, slots.manual_stops, slots.handover
@@ -107,7 +107,7 @@ class ContainerWatch:
         self._operations.retain(own_slots)
         self._manual_stops.retain(own_slots - paused.keys())
         self._schedules.retain(own_slots)
-        self._slots.updater.retain(state, own_slots, is_on_disk=not self._sync.unwritten)
+        self._slots.updater.retain(state, own_slots, is_on_disk=not self._store.unwritten)
         self._outages.observe_engines(state)
         self._slots.crashes.retain(state, own)
         self._node.failures.observe(

@@ -7,7 +7,7 @@ from dataclasses import astuple, dataclass, replace
 from functools import partial
 from typing import Final
 
-from gary.core.deployments.documents.document_sync import DocumentSync
+from gary.core.deployments.documents.document_store import DocumentStore
 from gary.core.deployments.documents.promises import Promise
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.node_interface import MemberNode
@@ -37,8 +37,8 @@ class _Look:
 class DatabaseWatch:
     """Watches one deployment's containers on this node. It sets no alarm, because routine evaluations suffice."""
 
-    def __init__(self, id: DeploymentId, here: MemberNode, sync: DocumentSync) -> None:
-        self._sync = sync
+    def __init__(self, id: DeploymentId, here: MemberNode, store: DocumentStore) -> None:
+        self._store = store
         self._id = id
         self._node = here
         self._looks: dict[str, _Look] = {}
@@ -85,7 +85,7 @@ class DatabaseWatch:
             look = self._looks[id]
             has_news |= found[id] != (look.found or ())
             look.found = found[id]
-        if has_news or any(each.databases for each in self._sync.state.promises_of(self._node.node)):
+        if has_news or any(each.databases for each in self._store.state.promises_of(self._node.node)):
             self._node.evaluate(self._id)
 
     def _failed(self, application: str, slots: Mapping[str, Slot], error: str) -> None:

@@ -28,7 +28,7 @@ class Clearance:
         assert request.labels.slot == facts.slot
         assert only_creates or self.purpose in Purpose.START
         assert facts.runtime is not None
-        facts.here.supply.launch(facts.runtime, facts.attached.applied_to(request), only_creates=only_creates)
+        facts.here.launcher.launch(facts.runtime, facts.attached.applied_to(request), only_creates=only_creates)
 
 
 def clear(facts: LaunchFacts, purpose: Purpose) -> Clearance | Obstacle:

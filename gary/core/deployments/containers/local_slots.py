@@ -22,6 +22,7 @@ from gary.core.deployments.containers.manual_stops import ManualStops
 from gary.core.deployments.containers.outages import Outages, engine_down_since
 from gary.core.deployments.containers.reconciler import Containers, by_slot
 from gary.core.deployments.containers.restart_backoff import RestartState
+from gary.core.deployments.documents.document_store import DocumentStore
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.fact_values import REASON_LENGTH_MAX
 from gary.core.deployments.documents.promises import Promise
@@ -52,13 +53,14 @@ class LocalSlots:
         self,
         id: DeploymentId,
         here: MemberNode,
+        store: DocumentStore,
         sync: DocumentSync,
         renumbering: Renumbering,
         view: Callable[[], ClusterView],
     ) -> None:
         self._id = id
         self._node = here
-        self._sync = sync
+        self._store = store
         self.restart_states: dict[Slot, RestartState] = {}
         """The restart counters of each slot, kept in memory only."""
         self.stopped_for_now: Mapping[Slot, str] = {}
@@ -80,14 +82,14 @@ class LocalSlots:
         self.admission = SlotAdmission(id, here, renumbering, self.operations, self.containers, self.restart_states)
         self.freezer = Freezer(id, here)
         self.kept = KeptContainers(id, here)
-        self.databases = DatabaseWatch(id, here, sync)
+        self.databases = DatabaseWatch(id, here, store)
         self.handover = SlotHandovers(here)
         self.one_offs = OneOffs(id, here, self.facts)
 
     def containers(self) -> Containers:
         """Return this deployment's containers on this node, by slot, except one-off and stopped ones."""
         listed: Iterator[Container] = map(self.freezer.corrected, self._node.engines.containers(self._id))
-        if self.kept.is_in_use(state := self._sync.state):
+        if self.kept.is_in_use(state := self._store.state):
             listed = self.kept.as_supervised(state, listed)
         return by_slot(c for c in listed if not is_one_off(c.labels.slot) and not self.schedules.is_removed(c))
 

@@ -15,6 +15,7 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 
 from gary.core.deployments.containers.local_slots import LocalSlots
+from gary.core.deployments.documents.document_store import DocumentStore
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
@@ -115,16 +116,19 @@ class Removal:
 class StopOrder:
     """Applies ``Removal`` to the containers of one deployment on this node."""
 
-    def __init__(self, id: DeploymentId, here: MemberNode, sync: DocumentSync, slots: LocalSlots) -> None:
+    def __init__(
+        self, id: DeploymentId, here: MemberNode, store: DocumentStore, sync: DocumentSync, slots: LocalSlots
+    ) -> None:
         self._id = id
         self._node = here
+        self._store = store
         self._sync = sync
         self._slots = slots
-        self._generation, self._since = sync.state.effective, here.clock.now
+        self._generation, self._since = store.state.effective, here.clock.now
         """The current generation, which is None after a removal, and when this agent learned of it."""
 
     def progress(self) -> Removal:
-        cluster, state = self._node.cluster, self._sync.state
+        cluster, state = self._node.cluster, self._store.state
         last = state.before_removal
         holders = {node for node in cluster.responsible(self._id) if node in cluster.alive}
         holders -= cluster.view(last).unwritable
@@ -132,7 +136,7 @@ class StopOrder:
 
     def waiting(self, now: float, wake_up: WakeUp) -> set[Slot]:
         """Return the slots whose containers on this node must stop, but keep running for their dependents."""
-        state, engines = self._sync.state, self._node.engines
+        state, engines = self._store.state, self._node.engines
         if self._generation != state.effective:
             self._generation, self._since = state.effective, now
         if not (state.is_removed or state.stopped_services):
@@ -147,7 +151,7 @@ class StopOrder:
         return {slot for slot in running if service_of(slot) in held}
 
     def report_exits(self, now: float) -> None:
-        draft = self._sync.document.draft()
+        draft = self._store.document.draft()
         for promise in self.progress().withdrawals():
             draft.promise(promise)
         if draft:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from gary.core.deployments.documents.document_store import DocumentStore
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.promises import Promise
 from gary.core.deployments.documents.state import State
@@ -78,6 +79,7 @@ class ReplicaMemory:
         self,
         id: DeploymentId,
         here: MemberNode,
+        store: DocumentStore,
         sync: DocumentSync,
         view: Callable[[], ClusterView],
         newcomers: set[Slot],
@@ -85,6 +87,7 @@ class ReplicaMemory:
     ) -> None:
         self._id = id
         self._node = here
+        self._store = store
         self._sync = sync
         self._view = view
         self._newcomers = newcomers
@@ -92,7 +95,7 @@ class ReplicaMemory:
         self._runs: dict[Slot, _Run] = {}
 
     def measured(self, sample: MemorySample) -> None:
-        here, state = self._node, self._sync.state
+        here, state = self._node, self._store.state
         if not self._runs and not state.promises_of(here.node):
             return
         self.follow_containers()
@@ -100,17 +103,17 @@ class ReplicaMemory:
         for run in self._runs.values():
             run.used_bytes = sample.containers.get(run.container.id)
             run.peak_bytes = max(run.peak_bytes, run.used_bytes or 0)
-        if not self._sync.is_synced or self._sync.failure or here.is_expelled:
+        if not self._sync.is_synced or self._store.failure or here.is_expelled:
             return
         if records := [record for own in state.promises_of(here.node) if (record := self._new_record(state, own))]:
-            draft = self._sync.document.draft()
+            draft = self._store.document.draft()
             for record in records:
                 draft.record_memory(record)
             self._sync.write(draft, here.clock.now)
 
     def arriving(self, own: Promise) -> MemoryNeed:
         """Return what the replica of this node's promise may take beyond the last measurement."""
-        state, sample = self._sync.state, self._node.advertising.memory_sample
+        state, sample = self._store.state, self._node.advertising.memory_sample
         if sample is None or not _keeps_running(state, own):
             return NO_NEED
         run = self._runs.get(own.slot)
@@ -129,7 +132,7 @@ class ReplicaMemory:
 
     def follow_containers(self) -> None:
         """Note the containers that have started, and tell the kernel which of them to kill first."""
-        here, state, now = self._node, self._sync.state, self._node.clock.now
+        here, state, now = self._node, self._store.state, self._node.clock.now
         if here.advertising.memory_sample is None:
             return
         promised = {own.slot: state.versions.promised(own) for own in state.promises_of(here.node)}
@@ -158,7 +161,7 @@ class ReplicaMemory:
 
     def _report_failure(self, error: str) -> None:
         message = f"cannot change the OOM score of a new container: {error}"
-        self._node.events.tell("container", message, deployment=self._sync.state.name)
+        self._node.events.tell("container", message, deployment=self._store.state.name)
 
     def _new_record(self, state: State, own: Promise) -> MemoryRecord | None:
         run, instance = self._runs.get(own.slot), own.generation.instance

@@ -18,6 +18,7 @@ from typing import Final
 
 from gary.core.deployments.containers.local_slots import LocalSlots
 from gary.core.deployments.containers.reconciler import Containers, promised_container
+from gary.core.deployments.documents.document_store import DocumentStore
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
@@ -40,10 +41,13 @@ _shared_facts: Final = attrgetter(*(each.name for each in fields(State) if each.
 class RestingSlots:
     """``skipped``: the slots that the current evaluation leaves out, or else the last one."""
 
-    def __init__(self, id: DeploymentId, here: MemberNode, sync: DocumentSync, slots: LocalSlots) -> None:
+    def __init__(
+        self, id: DeploymentId, here: MemberNode, store: DocumentStore, sync: DocumentSync, slots: LocalSlots
+    ) -> None:
         self.skipped: set[Slot] = set()
         self._id = id
         self._node = here
+        self._store = store
         self._sync = sync
         self._slots = slots
         self._shared: object = None
@@ -77,7 +81,7 @@ class RestingSlots:
                 containers.get(slot),
                 slots.restart_states.get(slot),
                 slot in slots.operations.busy,
-                slot in sync.durable_promises,
+                slot in self._store.durable_promises,
                 slot in excluded,
             )
             last, timer = self._seen.get(slot) or (None, WakeUp(now))

@@ -17,6 +17,7 @@ from gary.core.deployments.containers.local_slots import LocalSlots
 from gary.core.deployments.containers.obstacles import Purpose
 from gary.core.deployments.containers.reconciler import Containers, Stop, Wanted, operations
 from gary.core.deployments.containers.restart_backoff import RestartState, failed
+from gary.core.deployments.documents.document_store import DocumentStore
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.fact_values import REASON_LENGTH_MAX
 from gary.core.deployments.documents.promises import PromiseState
@@ -41,10 +42,17 @@ class SlotSupervisor:
     """The last step of an evaluation. It also gets the results of the operations that it has begun."""
 
     def __init__(
-        self, id: DeploymentId, here: MemberNode, sync: DocumentSync, slots: LocalSlots, drains: Drains
+        self,
+        id: DeploymentId,
+        here: MemberNode,
+        store: DocumentStore,
+        sync: DocumentSync,
+        slots: LocalSlots,
+        drains: Drains,
     ) -> None:
         self._id = id
         self._node = here
+        self._store = store
         self._sync = sync
         self._slots = slots
         self._drains = drains
@@ -63,14 +71,14 @@ class SlotSupervisor:
         document is on disk, or a crash could repeat it.
         """
         self._last_errors = {slot: error for slot, error in self._last_errors.items() if slot in containers}
-        sync, state = self._sync, self._sync.state
-        if not sync.is_synced:
+        store, state = self._store, self._store.state
+        if not self._sync.is_synced:
             return  # Another node may have started these slots meanwhile.
-        durable_promises, durable_homes = sync.durable_promises, sync.durable_homes
+        durable_promises, durable_homes = store.durable_promises, store.durable_homes
         if self._slots.kept.is_in_use(state):  # This evaluation may have moved or withdrawn a promise.
             self._slots.kept.observe(state, view, self._slots.displaced(state))
             containers = self._slots.containers()
-        seen, paused, is_on_disk = dict(containers), self._slots.paused(state), not sync.unwritten
+        seen, paused, is_on_disk = dict(containers), self._slots.paused(state), not store.unwritten
         unwanted = frozenset(slot for slot in containers if self._is_elsewhere(state, view, slot))
         for slot in paused.keys() & seen.keys() - unwanted:
             seen[slot] = [container for container in seen[slot] if not self._slots.awaits_lease(state, container)]

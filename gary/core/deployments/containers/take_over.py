@@ -22,7 +22,7 @@ from typing import Any, Final
 
 from gary.core.deployments.containers.exit_records import TerminalStatus
 from gary.core.deployments.containers.reconciler import Containers, promised_container
-from gary.core.deployments.documents.document_sync import DocumentSync
+from gary.core.deployments.documents.document_store import DocumentStore
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.documents.state import State
@@ -92,14 +92,14 @@ class TakeOverSteps:
     """
 
     def __init__(
-        self, id: DeploymentId, here: MemberNode, sync: DocumentSync, evaluate: Callable[[float], None]
+        self, id: DeploymentId, here: MemberNode, store: DocumentStore, evaluate: Callable[[float], None]
     ) -> None:
         self.error = ""
         self.has_volumes = False
         self.is_busy = False
         self._id = id
         self._node = here
-        self._sync = sync
+        self._store = store
         self._evaluate = evaluate
         self._is_compose_gone = False
         self._stopped: set[str] = set()
@@ -107,7 +107,7 @@ class TakeOverSteps:
 
     def advance(self, record: TakeOver, containers: Containers, draft: Draft, now: float, wake_up: WakeUp) -> None:
         """Begin the next step if it is due, or add the end of the take-over to ``draft``."""
-        state = self._sync.state
+        state = self._store.state
         if self.is_busy:
             return
         if now < self._retry_at_s:
@@ -139,14 +139,14 @@ class TakeOverSteps:
         promise, service = state.promise(node, slot), state.service(slot)
         if service is None or not state.wants(slot):
             return True
-        if promise is None or not state.versions.is_current(promise) or slot not in self._sync.durable_promises:
+        if promise is None or not state.versions.is_current(promise) or slot not in self._store.durable_promises:
             return False
         has_fixed_subnet = not fixed_subnets(state.spec).keys().isdisjoint(networks_of(service))
         needs_subnet = has_fixed_subnet and not self._is_compose_gone
         return bool(service.network_of) or needs_subnet or promised_container(state, containers, promise) is not None
 
     def _adopt(self, record: TakeOver, survey: EngineSurvey) -> None:
-        state = self._sync.state
+        state = self._store.state
         own = {each.name: each for each in survey.containers if each.is_of(state.name, state.services)}
         volumes = {
             VolumeLabels(self._id, slot, record.node): anonymous_volumes(own[name])
@@ -160,7 +160,7 @@ class TakeOverSteps:
         self._ask(AdoptVolumes(state.name, volumes), adopted)
 
     def _stop_next(self, survey: EngineSurvey) -> None:
-        state = self._sync.state  # A removed deployment has no services, so it stops no more containers.
+        state = self._store.state  # A removed deployment has no services, so it stops no more containers.
         left = [each for each in survey.containers if each.is_of(state.name, state.services) and each.may_run]
         if not left:
             self._ask(RemoveNetworks(state.name, tuple(fixed_subnets(state.spec).values())), self._on_compose_gone)
@@ -200,5 +200,5 @@ class TakeOverSteps:
 
     def _fail(self, reason: str) -> None:
         if reason != self.error:
-            self._node.events.tell("take-over", reason, deployment=self._sync.state.name)
+            self._node.events.tell("take-over", reason, deployment=self._store.state.name)
         self.error, self._retry_at_s = reason, self._node.clock.now + RETRY_S

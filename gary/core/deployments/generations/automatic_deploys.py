@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from gary.core.clock import DelayedCall
+from gary.core.deployments.documents.document_store import DocumentStore
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.external_secret_values import Value, origins, with_newer_values
@@ -48,11 +49,13 @@ class AutomaticDeploys:
         self,
         id: DeploymentId,
         here: MemberNode,
+        store: DocumentStore,
         sync: DocumentSync,
         view: Callable[[], ClusterView],
     ) -> None:
         self._id = id
         self._node = here
+        self._store = store
         self._sync = sync
         self._view = view
         self._due_since: float | None = None
@@ -69,7 +72,7 @@ class AutomaticDeploys:
 
         Members take turns as in ``propagate_secrets``, so that usually only one writes it.
         """
-        state, here = self._sync.state, self._node
+        state, here = self._store.state, self._node
         if len(state.heads) < 2 or here.is_expelled:
             self._unmerged = None
             return
@@ -88,29 +91,29 @@ class AutomaticDeploys:
             return
         (index, checked), sides = allowed, [replace(state, followed=each) for each in state.heads]
         done = tuple(sorted({job for side in sides for job in still_done(side, MERGE, checked.spec, ())}))
-        draft, generation = self._sync.document.draft(), following(sides[0], here.node)
+        draft, generation = self._store.document.draft(), following(sides[0], here.node)
         registers = with_fault(results[index][1], results[0][1], self._merges.refusal(proposals[0]))
         add_generation(draft, sides[0], self._view(), generation, checked, self._cause(MERGE), (), done, registers)
         self._sync.write(draft, now)
-        self._unmerged, number = None, self._sync.state.number(generation)
+        self._unmerged, number = None, self._store.state.number(generation)
         message = f"generation {number} merges the changes of nodes that had not received each other's"
         here.events.tell("deploy", message, deployment=state.name)
 
     def _rank(self) -> int:
-        state = self._sync.state
+        state = self._store.state
         order = rendezvous(state.name, live_members(state, self._view()))
         return min([*order, self._node.node].index(self._node.node), RANKS_MAX)
 
     def roll_back(self, now: float) -> bool:
         """Write a generation that rolls back the services whose update has failed. Return whether one was written."""
-        state = self._sync.state
+        state = self._store.state
         may_be_due = state.updates.failed and self._sync.is_synced and len(state.heads) == 1
         if not (plans := rollback_plans(state, self._view()) if may_be_due and not self._node.is_expelled else []):
             return False
         if (allowed := self._rollbacks.first_allowed(state.effective, list(map(_proposal_of, plans)))) is None:
             self._record_refusals(plans, now)
             return False
-        due, draft = plans[allowed[0]], self._sync.document.draft()
+        due, draft = plans[allowed[0]], self._store.document.draft()
         generation, cause = following(state, self._node.node), self._cause(AUTOMATIC_ROLLBACK)
         registers = _registers_of(due, state, generation, allowed[1].spec, cause)
         add_generation(draft, state, self._view(), generation, allowed[1], cause, registers=registers)
@@ -120,7 +123,7 @@ class AutomaticDeploys:
                 f"rolling back service {rollback.service} to generation {state.number(rollback.before)}: "
                 f"{rollback.reason}"
             )
-            self._node.events.tell("deploy", message, deployment=self._sync.state.name)
+            self._node.events.tell("deploy", message, deployment=self._store.state.name)
         self._sync.write(draft, now)
         return True
 
@@ -129,8 +132,8 @@ class AutomaticDeploys:
         refusals = {
             each.service: self._rollbacks.refusal(_proposal_of(plan)) for plan in plans for each in plan.rollbacks
         }
-        draft = self._sync.document.draft()
-        for status in self._sync.state.updates.failed:
+        draft = self._store.document.draft()
+        for status in self._store.state.updates.failed:
             refusal = refusals.get(service_of(status.slot), "")
             if refusal and status.node == self._node.node and not status.rollback_refusal:
                 draft.record_update_status(replace(status, rollback_refusal=refusal))
@@ -138,7 +141,7 @@ class AutomaticDeploys:
             self._sync.write(draft, now)
 
     def _report_refusal(self, proposal: Proposal, cause: str) -> None:
-        self._node.events.tell("deploy", f"cannot {proposal.what}: {cause}", deployment=self._sync.state.name)
+        self._node.events.tell("deploy", f"cannot {proposal.what}: {cause}", deployment=self._store.state.name)
 
     def _cause(self, action: str) -> Cause:
         return Cause(action, self._node.cluster.display_name(self._node.node), int(self._node.clock.wall_s()))
@@ -149,7 +152,7 @@ class AutomaticDeploys:
         The first member in rendezvous order writes at once. Each next one waits ``STEP_IN_S`` longer, and writes only
         if no member has done so.
         """
-        state = self._sync.state
+        state = self._store.state
         self._add_seed(now)
         if not state.secrets or not self._sync.is_synced or self._node.is_expelled or len(state.heads) > 1:
             return
@@ -169,7 +172,7 @@ class AutomaticDeploys:
             return
         if (allowed := self._values.first_allowed(state.effective, proposals)) is None:
             return
-        self._due_since, (index, checked), draft = None, allowed, self._sync.document.draft()
+        self._due_since, (index, checked), draft = None, allowed, self._store.document.draft()
         action = "secret" if _versions(checked.spec) != _versions(state.spec) else "access"
         add_generation(draft, state, view, following(state, here.node), checked, self._cause(action))
         message = f"generation {state.number(state.effective) + 1} applies {_change(state, proposals[index].spec)}"
@@ -178,14 +181,14 @@ class AutomaticDeploys:
 
     def _add_seed(self, now: float) -> None:
         """In the document of a secret, write the seed for its tokens once one is needed."""
-        document = self._sync.document
+        document = self._store.document
         if document.state.value is not None and not self._node.secrets.access(document).tokens:
             draft = document.draft()
             draft.add_seed(self._node.random_bytes(SEED_SIZE_BYTES))
             self._sync.write(draft, now)
 
     def _report_objections(self) -> None:
-        state = self._sync.state
+        state = self._store.state
         before, self._objections = self._objections, self._node.secrets.objections(state)
         for name, objection in sorted(self._objections.items() - before.items()):
             message = f"{state.name} gets no new values of secret {name}: {objection}"

@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 from gary.core.deployments.containers.local_slots import LocalSlots
 from gary.core.deployments.containers.reconciler import Containers
+from gary.core.deployments.documents.document_store import DocumentStore
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.members import GONE, MemberRole
@@ -34,6 +35,7 @@ class Departure:
         self,
         id: DeploymentId,
         here: MemberNode,
+        store: DocumentStore,
         sync: DocumentSync,
         slots: LocalSlots,
         view: Callable[[], ClusterView],
@@ -41,6 +43,7 @@ class Departure:
         self.without_document: set[NodeId] = set()
         self._id = id
         self._node = here
+        self._store = store
         self._sync = sync
         self._slots = slots
         self._view = view
@@ -48,7 +51,7 @@ class Departure:
 
     @property
     def _state(self) -> State:
-        return self._sync.document.state
+        return self._store.document.state
 
     def record_membership(self, state: State, draft: Draft) -> None:
         """Record that this node is a member of the deployment, if the document does not show it yet."""
@@ -125,7 +128,7 @@ class Departure:
     def leave(self, now: float) -> None:
         """Record that this node leaves the deployment. The document is deleted once the other members know."""
         if not self._sync.is_leaving:
-            draft = self._sync.document.draft()
+            draft = self._store.document.draft()
             draft.leave()
             self._sync.write(draft, now)
             self._sync.begin_leaving(now)
@@ -149,11 +152,11 @@ class Departure:
         staying = (node for node in staying_members(state, view) if node != self._node.node)
         others = [node for node in staying if node not in self.without_document]
         if not others and not self._node.advertising.is_leaving:
-            draft = self._sync.document.draft()
+            draft = self._store.document.draft()
             draft.stay(self._node.node)
             self.cancel()
             self._sync.write(draft, now)
             return False
         knowing = self._sync.members_aware_of_leaving().intersection(others)
         needed = min(len(others), max(1, resilience(state, view)))
-        return not self._sync.unwritten and bool(others) and len(knowing) >= needed
+        return not self._store.unwritten and bool(others) and len(knowing) >= needed

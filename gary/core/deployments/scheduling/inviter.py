@@ -6,6 +6,9 @@ import math
 from collections.abc import Callable
 
 from gary.core.deployments.documents.document_compaction import has_replaced_values
+from gary.core.deployments.documents.document_epochs import DocumentEpochs
+from gary.core.deployments.documents.document_peers import DocumentPeers
+from gary.core.deployments.documents.document_store import DocumentStore
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.membership_proofs import is_proven, proof_of_instance, proofs
@@ -35,14 +38,20 @@ class Inviter:
         self,
         id: DeploymentId,
         here: MemberNode,
+        store: DocumentStore,
+        peers: DocumentPeers,
         sync: DocumentSync,
+        epochs: DocumentEpochs,
         departure: Departure,
         view: Callable[[], ClusterView],
         evaluate: Callable[[float], None],
     ) -> None:
         self._id = id
         self._node = here
+        self._store = store
+        self._peers = peers
         self._sync = sync
+        self._epochs = epochs
         self._departure = departure
         self._view = view
         self._evaluate = evaluate
@@ -63,8 +72,8 @@ class Inviter:
             return
 
         def invite(at: float) -> None:
-            state = self._sync.state
-            if state.is_removed or self._sync.document.epoch != epoch:
+            state = self._store.state
+            if state.is_removed or self._store.document.epoch != epoch:
                 return
             view = self._view()
             assignments, holding = current_assignments(state, view), live_members(state, view)
@@ -73,15 +82,15 @@ class Inviter:
                 if slots or not placed:
                     self._send(node, slots, b"" if node in holding else snapshot, waits_begun)
 
-        newcomers = placement.invited.keys() - live_members(self._sync.state, self._view())
-        if newcomers and has_replaced_values(self._sync.document):
+        newcomers = placement.invited.keys() - live_members(self._store.state, self._view())
+        if newcomers and has_replaced_values(self._store.document):
             self._sync.write(draft, now)
-            self._sync.begin_epoch(now)
-            draft = self._sync.document.draft()
+            self._epochs.begin_next()
+            draft = self._store.document.draft()
         self._sync.write(draft, now, invite)
         # Take the snapshot now. By the time this write is on disk, the document may have newer changes that are not.
         snapshot, waits_begun = self._sync.snapshot()
-        epoch = self._sync.document.epoch
+        epoch = self._store.document.epoch
         self._node.advertising.publish_soon()
 
     def received_orphans(self, sender: NodeId, query: OrphanQuery, now: float) -> None:
@@ -90,7 +99,7 @@ class Inviter:
         The node is told that it may stop the containers that are healthy elsewhere or no longer in the spec. If others
         remain, it is invited to become a member, so that it can read its promises in the document.
         """
-        state, view, slots = self._sync.state, self._view(), query.slots
+        state, view, slots = self._store.state, self._view(), query.slots
         if sender in live_members(state, view):
             self.consider_resending(sender, now, has_left=False)
             return
@@ -108,19 +117,19 @@ class Inviter:
             self._node.outbox.send(sender, Released(self._id, released, proofs(state, self._node.node, sender)))
         # The sender has proved that one of its applications may use this shared network or external secret.
         is_user = state.is_shared_resource and not slots
-        if not (vacant or is_user) or self._sync.unwritten:
+        if not (vacant or is_user) or self._store.unwritten:
             return
-        draft = self._sync.document.draft()
+        draft = self._store.document.draft()
         if sender not in state.holders:
             draft.invite(sender)
         self.write_and_invite(draft, Placement(invited={sender: ()}), now)
 
     def _is_proven(self, sender: NodeId, query: OrphanQuery) -> bool:
         """Whether ``sender`` may have the document. For a secret, what a revoked user knows is not enough."""
-        state, here = self._sync.state, self._node
+        state, here = self._store.state, self._node
         if state.value is None:
             return is_proven(state, query.proofs, sender, here.node)
-        tokens = here.secrets.access(self._sync.document).tokens
+        tokens = here.secrets.access(self._store.document).tokens
         return any(proof_of_instance(token, sender, here.node) in query.proofs for token in tokens)
 
     def consider_resending(self, node: NodeId, now: float, *, has_left: bool) -> None:
@@ -133,8 +142,9 @@ class Inviter:
         - A node that was invited again may have earlier promises. Its invitation should arrive soon. If it does not,
           the node gets the document and reads its promises there.
         """
-        self._sync.forget_proof(node)
-        state, view = self._sync.state, self._view()
+        self._peers.forget_proof(node)
+        self._sync.stop_waiting_for(node)
+        state, view = self._store.state, self._view()
         members = live_members(state, view)
         invited = [holder for holder in state.holders if holder in view.alive and state.promises_of(holder)]
         self._without_since = {
@@ -155,7 +165,7 @@ class Inviter:
         """Send the deployment's document to a member that has lost it, so it can see which slots it must run."""
         if now - self._resent_at.get(member, -math.inf) < RESEND_INTERVAL_S:
             self._node.counters["given_again_refused"] += 1
-        elif not self._sync.unwritten:
+        elif not self._store.unwritten:
             self._resent_at[member] = now
             self._send(member, (), *self._sync.snapshot())
 

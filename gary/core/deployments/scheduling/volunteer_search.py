@@ -12,21 +12,18 @@ distant node, because the request and the reply may each need a new TLS connecti
 same ten round trips.
 
 A search that finds no host is repeated with ``BACKOFF``, and at once if the cluster or the spec changes, or another
-replica needs a host. A lost witness is replaced without ``WITNESS_DELAY_S`` if only one copy of the document is left,
-or if a command waits for copies.
+replica needs a host. A round also finds the witnesses that ``member_search`` asks for.
 """
 
 from __future__ import annotations
 
 import math
-import random
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 
 from gary.core.deployments.containers.kept_containers import keepers
-from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.documents.state import State
@@ -37,14 +34,10 @@ from gary.core.deployments.scheduling.anchors import client_here
 from gary.core.deployments.scheduling.assignment import (
     SlotAssignment,
     current_assignments,
-    failover_order,
     live_members,
     live_promises,
-    nodes_outside,
     resilience,
     staying_members,
-    witnesses_needed,
-    zone_with_all_members,
 )
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.data_affinity import declares_data, prefers_home
@@ -53,7 +46,9 @@ from gary.core.deployments.scheduling.faulty_hosts import fault_objection
 from gary.core.deployments.scheduling.grades import Grade
 from gary.core.deployments.scheduling.handover import recorded_anonymous
 from gary.core.deployments.scheduling.loopback_hosts import REBOOT_S, only_host, preferred_hosts, stays_on, why_it_stays
+from gary.core.deployments.scheduling.member_search import MemberSearch
 from gary.core.deployments.scheduling.memory_needs import memory_need
+from gary.core.deployments.scheduling.pending_invitations import PendingInvitations, reply_deadline
 from gary.core.deployments.scheduling.placement import (
     NO_NETWORKS,
     Call,
@@ -69,15 +64,14 @@ from gary.core.deployments.scheduling.placement import (
 )
 from gary.core.deployments.scheduling.slot_needs import needs_of
 from gary.core.deployments.scheduling.suitability import TOO_OLD, fault_fitness
-from gary.core.deployments.scheduling.zones import SEARCH_INTERVAL_S, STEADY_S, ZoneSearch
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.core.deployments.volumes.data_places import stored_data
 from gary.core.deployments.volumes.home_nodes import group_of, home_of, places, slots_on_same_host, uses_data
 from gary.core.host.resources import AvailableResources, Requirement
-from gary.core.messaging.messages import Acceptance, CallForVolunteers, ContactAnswer, Offer
+from gary.core.messaging.messages import Acceptance, CallForVolunteers, Offer
 from gary.core.nodes.inventory import FRESH_S
 from gary.core.nodes.node_profile import MEMORY_STEP_BYTES
-from gary.model.identity import WITNESS, DeploymentId, Generation, NodeId, Slot, rendezvous, service_of
+from gary.model.identity import WITNESS, DeploymentId, Generation, NodeId, Slot, service_of
 from gary.spec import Service, needs_network
 from gary.spec.host_needs import Need, NeedKind
 from gossip.backoff import Backoff
@@ -91,15 +85,9 @@ FAILED_S = 300.0
 """For this long after a service has failed permanently on a node, that node is the last choice for its replicas."""
 SILENT_SEARCHES_MAX = 3
 """How many searches wait for a node that does not reply, before those that declined a slot are asked again."""
-WITNESS_DELAY_S = (5.0, 20.0)
-"""The bounds of the extra wait before a lost witness is replaced, so that lost containers are replaced first."""
-WITNESS_DELAY_FACTOR_MAX = 4.0
-"""That wait grows with the node's ``burst_factor``, up to this factor."""
 WITNESSES = "witness"
 LAST_HOST_DELAY_S = 4.0
 """Half the failover delay of a node that has lost all peers. With one peer, either of the two may have failed."""
-FIRST_EXCHANGE = 10
-"""The round trips of a request and its reply if each needs a new connection: TCP, TLS 1.2 and the protocol header."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,14 +105,22 @@ class Recruitment:
     """Finds nodes for the unassigned slots of one deployment, and tracks the pending offers and invitations."""
 
     def __init__(
-        self, deployment: DeploymentId, here: MemberNode, renumbering: Renumbering, sync: DocumentSync
+        self,
+        deployment: DeploymentId,
+        here: MemberNode,
+        waits: Timeouts,
+        renumbering: Renumbering,
+        failover: FailoverDelay,
+        pending: PendingInvitations,
+        members: MemberSearch,
     ) -> None:
-        self._renumbering = renumbering
-        self._sync = sync
         self._deployment = deployment
         self._node = here
-        self._waits = Timeouts().at(here.pace)
-        self._failover = FailoverDelay(here, self._waits)
+        self._waits = waits
+        self._renumbering = renumbering
+        self._failover = failover
+        self._pending = pending
+        self._members = members
         self._vacant_since: dict[Slot, float] = {}
         self._take_over_at: dict[Slot, float] = {}
         """When to replace each slot of a node that cannot write to its disk, and so cannot pace its own handovers."""
@@ -150,8 +146,6 @@ class Recruitment:
         self._last_resort: set[Slot] = set()
         """The slots that no node could take in the previous search, and that are now offered a second time."""
 
-        self._invited_until: dict[NodeId, float] = {}
-        """The deadline for each invited node's reply."""
         self._slots_invited: dict[Slot, tuple[NodeId, float]] = {}
         """The node that is invited to run each slot, and the deadline for its reply."""
         self._declined_offers: dict[Slot, dict[NodeId, str]] = {}
@@ -161,9 +155,6 @@ class Recruitment:
         self._failed_at_s: dict[tuple[Generation, NodeId, Slot], float] = {}
         self._waived: set[Slot] = set()
         """The slots that an operator lets start with too little memory."""
-        self._zone_search = ZoneSearch()
-        self.needs_other_zone = False
-        """Whether all members are in one zone, and this one must add a witness elsewhere."""
 
     # Incoming messages
 
@@ -180,50 +171,47 @@ class Recruitment:
         A node that declines to be a witness still counts as invited for a while, so it is not asked again at once.
         """
         if not any(service_of(slot) == WITNESS for slot, _ in answer.declined):
-            self._invited_until.pop(sender, None)
+            self._pending.end(sender)
         for slot, reason in answer.declined:
             if self._slots_invited.get(slot, ("", 0.0))[0] == sender:
                 del self._slots_invited[slot]
             self._declined_invitations.setdefault(slot, {})[sender] = reason
             self._declined_offers.setdefault(slot, {})[sender] = reason
 
-    def received_contact_answer(self, sender: NodeId, answer: ContactAnswer, now: float) -> None:
-        self._failover.received_contact_answer(sender, answer, now)
-
     @property
     def is_looking(self) -> bool:
         """Whether this member is looking for nodes to run unassigned slots, or is waiting to do so."""
-        return self._call is not None or bool(self._vacant_since)
+        return self.is_placing or bool(self._vacant_since) or self._members.short_since is not None
+
+    @property
+    def is_placing(self) -> bool:
+        """Whether a placement round waits for offers."""
+        return self._call is not None
 
     def end_backoff(self) -> bool:
         """End the placement backoff, because a node may now accept an unassigned slot. Return whether there was one."""
-        if self._call is not None or not self._vacant_since or not (self._attempts or self._not_before):
+        if self.is_placing or not self.is_looking or not (self._attempts or self._not_before):
             return False
         if self._attempts:
             # All members are backing off and learn of the node at once. Restart their rank delays to stagger them.
             self._vacant_since.clear()
+            self._members.short_since = None
         self._not_before = 0.0
         self._attempts = 0
         return True
 
     # Placement
 
-    def recruit(self, state: State, view: ClusterView, draft: Draft, now: float, wake_up: WakeUp) -> Placement:
-        """Look for nodes to run the unassigned slots, unless this node is expelled, on hold or cannot write."""
-        if self._node.is_expelled or self._node.is_on_hold or self._sync.failure:
-            return Placement()
+    def place(self, state: State, view: ClusterView, draft: Draft, now: float, wake_up: WakeUp) -> Placement:
+        """Begin or finish a placement round if one is due, and return the nodes that it has chosen."""
         placement, look_at = self._step(state, view, current_assignments(state, view), draft, now)
         wake_up.by(look_at)
-        for invite in (self._invite_owners, self._invite_entries, self._invite_other_zone):
-            invited, ask_at = invite(state, view, draft, now)
-            wake_up.by(ask_at)
-            placement = replace(placement, invited={**invited, **placement.invited})
         return placement
 
     def _step(
         self, state: State, view: ClusterView, assignments: Mapping[Slot, SlotAssignment], draft: Draft, now: float
     ) -> tuple[Placement, float]:
-        """Begin or finish a placement round if one is due. Return the nodes to invite, and when to call this again."""
+        """Return the nodes to invite, and when to call this again."""
         wake_up = WakeUp(now + NOTHING_DUE_S)
         self._failed_at_s = {verdict: self._failed_at_s.get(verdict, now) for verdict in state.verdicts}
         self._forget_expired(view, assignments, now)
@@ -242,9 +230,9 @@ class Recruitment:
                 return Placement(), wake_up.at
             return self._close_call(state, view, assignments, draft, now), now
         due = self._due(state, view, assignments, now, wake_up)
-        short = self._witnesses_due(state, view, now, wake_up)
+        short = self._members.witnesses_due(state, view, now, wake_up)
         # Witnesses wait for slots that are not due yet. A new witness could rank first, and place the slots again.
-        if not due and (not short or self._vacant_since.keys() - {WITNESSES}):
+        if not due and (not short or self._vacant_since):
             return Placement(), wake_up.at
         if now < self._not_before:
             if all(slot in self._unplaced for slot, _ in due) and (not short or WITNESSES in self._unplaced):
@@ -270,82 +258,6 @@ class Recruitment:
             return sorted(self._node.cluster.alive)
         return (self._node.node, *candidates) if self._needs else ()
 
-    def _invite_owners(
-        self, state: State, view: ClusterView, draft: Draft, now: float
-    ) -> tuple[Mapping[NodeId, tuple[Slot, ...]], float]:
-        """Return the nodes to invite because they have data from an earlier deploy, and when to call this again.
-
-        An invited node records which slots the data belongs to. These nodes are added to the document even if they are
-        down, so that the slots still wait for them after gossip has forgotten them.
-        """
-        members = live_members(state, view)
-        own_share = [node for node in sorted(view.owners) if rendezvous(node, members)[:1] == [view.node]]
-        due = [node for node in own_share if node in view.alive and node not in view.departing | view.behind]
-        invited = [node for node in due if node not in self._invited_until]
-        for node in own_share:
-            is_named = node in state.unheard or node in self._node.cluster.expelled
-            if not is_named or (node in invited and node not in state.holders):
-                draft.invite_owner(node)
-        return self._await_answers(invited, due, now)
-
-    def _invite_entries(
-        self, state: State, view: ClusterView, draft: Draft, now: float
-    ) -> tuple[Mapping[NodeId, tuple[Slot, ...]], float]:
-        """Return the nodes to invite for ports, data, votes or a take-over, and when to call this again."""
-        members = live_members(state, view)
-        own_share = {node for node in view.entry_nodes if rendezvous(node, members)[:1] == [view.node]}
-        own_share.update(
-            m.target for m in state.data_moves.unanswered if m.source == view.node and m.target in view.alive
-        )
-        for entry in state.data.group_entries.values():
-            own_share.update(node for node in entry.nodes if entry.record.home == view.node and node in view.alive)
-        if state.take_over and state.take_over.node in view.alive:
-            own_share.update(node for node in (state.take_over.node,) if rendezvous(node, members)[:1] == [view.node])
-        due = sorted(own_share - view.departing - view.behind - set(members))
-        invited = [node for node in due if node not in self._invited_until]
-        for node in invited:
-            if node not in state.holders:
-                draft.invite(node)
-        return self._await_answers(invited, due, now)
-
-    def _invite_other_zone(
-        self, state: State, view: ClusterView, draft: Draft, now: float
-    ) -> tuple[Mapping[NodeId, tuple[Slot, ...]], float]:
-        """Return a witness to invite because all members are in one zone, and when to call this again."""
-        zone = zone_with_all_members(state, view)
-        self.needs_other_zone = zone is not None and failover_order(state, view, "")[:1] == [view.node]
-        outside = nodes_outside(view, zone) if zone is not None and self.needs_other_zone else []
-        if not outside:
-            return {}, now + NOTHING_DUE_S
-        candidates = partial(rendezvous, self._deployment, outside)
-        if self._are_members_settled(state, view, now) and (
-            node := self._zone_search.choose(view.zones, candidates, now)
-        ):
-            if node not in state.holders:
-                draft.invite(node)
-            return self._await_answers([node], [node], now)
-        # Each deployment has its own interval, so that a zone that returns does not get all documents at once.
-        return {}, now + SEARCH_INTERVAL_S * (1 + self._node.idle_factor * random.Random(self._deployment).random())
-
-    def _are_members_settled(self, state: State, view: ClusterView, now: float) -> bool:
-        """Whether no member is about to join or to return."""
-        if self._call is not None or self._invited_until or not self._sync.is_synced:
-            return False
-        absent = (node for node in state.holders if node not in view.alive)
-        return all(now >= self._node.cluster.missing_since(node) + STEADY_S for node in absent)
-
-    def _await_answers(
-        self, invited: Sequence[NodeId], due: Sequence[NodeId], now: float
-    ) -> tuple[Mapping[NodeId, tuple[Slot, ...]], float]:
-        for node in invited:
-            self._invited_until[node] = self._deadline(self._waits.invitation_wait_s, now)
-        return dict.fromkeys(invited, ()), min((self._invited_until[node] for node in due), default=now + NOTHING_DUE_S)
-
-    def _deadline(self, wait_s: float, now: float) -> float:
-        """Return until when to wait for a reply. In a large cluster, the asked nodes may not have been probed yet."""
-        cluster = self._node.cluster
-        return now + wait_s * self._node.burst_factor + FIRST_EXCHANGE * cluster.round_trip_s(cluster.alive)
-
     def _forget_expired(self, view: ClusterView, assignments: Mapping[Slot, SlotAssignment], now: float) -> None:
         self._failover.forget_returned(view)
         self._slots_invited = {
@@ -353,11 +265,9 @@ class Recruitment:
             for slot, (node, until) in self._slots_invited.items()
             if until > now and node in view.alive and slot in assignments and assignments[slot].is_needed
         }
-        self._invited_until = {
-            node: until for node, until in self._invited_until.items() if until > now and node in view.alive
-        }
+        self._pending.forget_expired(view, now)
         needed = {slot for slot, assignment in assignments.items() if assignment.is_needed}
-        for slot in [slot for slot in self._vacant_since if slot not in needed and slot != WITNESSES]:
+        for slot in [slot for slot in self._vacant_since if slot not in needed]:
             del self._vacant_since[slot]
         for memory in (self._declined_offers, self._declined_invitations):
             for slot in [slot for slot in memory if slot not in needed]:
@@ -426,39 +336,6 @@ class Recruitment:
             return math.inf
         return cluster.missing_since(missing) + LAST_HOST_DELAY_S * self._node.pace
 
-    def _witnesses_due(self, state: State, view: ClusterView, now: float, wake_up: WakeUp) -> int:
-        """Return how many more nodes this member must now find to store a copy of the deployment's document."""
-        needed = len(witnesses_needed(state, view))
-        if not needed:
-            self._vacant_since.pop(WITNESSES, None)
-        short = needed - len(self._invited_until)
-        if short <= 0:
-            for until in self._invited_until.values():
-                wake_up.by(until)
-            return 0
-        absent = [node for node in state.holders if node not in view.alive]
-        latest = max(absent, key=self._node.cluster.missing_since, default="")
-        rank_delay_s = self._failover.rank_delay_s(state, view, latest)
-        at = self._vacant_since.setdefault(WITNESSES, now) + rank_delay_s
-        if latest and self._can_wait_for_witness(state, view, latest):
-            # All members draw the same delay, so they still act in the order of their ranks.
-            factor = self._node.pace * min(self._node.burst_factor, WITNESS_DELAY_FACTOR_MAX)
-            delay_s = factor * random.Random(self._deployment).uniform(*WITNESS_DELAY_S)
-            not_before = self._node.cluster.missing_since(latest) + delay_s + rank_delay_s
-            if now < not_before:
-                wake_up.by(not_before)
-                return 0
-        if latest:
-            at = max(at, self._failover.due_at(state, view, latest, now, wake_up))
-        if at > now:
-            wake_up.by(at)
-            return 0
-        return short
-
-    def _can_wait_for_witness(self, state: State, view: ClusterView, lost: NodeId) -> bool:
-        """Whether ``lost`` was only a witness, the document survives another loss, and no command waits for a copy."""
-        return not state.runs_on(lost) and len(staying_members(state, view)) > 1 and not self._sync.is_awaited
-
     def _vacancy(self, state: State, view: ClusterView, assignment: SlotAssignment) -> Vacancy:
         slot = assignment.slot
         service = state.service(slot)
@@ -522,7 +399,7 @@ class Recruitment:
         self._asked.update(asked)
         self._invited_before = {node: self._node.invited_slots[node] for node in asked}
         call = self._call = Call(self._node.next_number(), vacancies, witnesses, tuple(asked))
-        self._call_until = self._deadline(self._waits.answers_wait_s, now)
+        self._call_until = reply_deadline(self._node, self._waits.answers_wait_s, now)
         for node in asked:
             self._node.outbox.send(node, CallForVolunteers(call.id, self._deployment, requirements))
         self._needs = sorted({need for each in vacancies if not each.places for need in needs_of(state, [each.slot])})
@@ -603,21 +480,20 @@ class Recruitment:
         distribution = distribute(vacancies, rooms, kept, zones, failing, self._resources(kept), sizes, homes)
         invited = dict(distribution.invited)
         own = invited.pop(view.node, ())
-        coming = {*staying_members(state, view), *invited, *self._invited_until}
+        coming = {*staying_members(state, view), *invited, *self._pending.until}
         short = resilience(state, view) - len(coming)
         spare = [room for room in rooms if room.node not in coming | view.unwritable and room.accepting]
         invited |= dict.fromkeys(choose_witnesses(spare, short, self._zones(coming).values(), self._deployment), ())
         for slot, reasons in distribution.declined.items():
             self._declined_offers.setdefault(slot, {}).update(reasons)
-        until = self._deadline(self._waits.invitation_wait_s, now)
         for node, slots in invited.items():
             if node not in state.holders:
                 draft.invite(node)
-            self._invited_until[node] = until
+            self._pending.add(node, now)
             self._node.invited_slots[node] += len(slots)
-            self._slots_invited.update(dict.fromkeys(slots, (node, until)))
+            self._slots_invited.update(dict.fromkeys(slots, (node, self._pending.until[node])))
         unplaced = [vacancy for vacancy in vacancies if vacancy.slot in distribution.declined]
-        self._schedule_next_round(view, unplaced, len(spare) < short, now)
+        self._schedule_next_round(state, view, unplaced, len(spare) < short, now)
         return Placement(tuple(own), invited)
 
     def _sizes(self, nodes: Iterable[NodeId], members: int) -> dict[NodeId, NodeSize]:
@@ -659,7 +535,7 @@ class Recruitment:
         return {(node, service_of(slot)) for node, slot in (*failed, *failing)}
 
     def _schedule_next_round(
-        self, view: ClusterView, unplaced: Sequence[Vacancy], lacks_witnesses: bool, now: float
+        self, state: State, view: ClusterView, unplaced: Sequence[Vacancy], lacks_witnesses: bool, now: float
     ) -> None:
         """Schedule the next placement round: at once if some nodes are still to be asked, otherwise after a backoff."""
         is_unsatisfied = bool(unplaced) or lacks_witnesses
@@ -669,7 +545,7 @@ class Recruitment:
         is_complete = self._is_answered or self._attempts >= SILENT_SEARCHES_MAX
         self._asked.clear()
         self._rounds, self._is_answered = 0, True
-        if is_complete and self._begin_last_resort(view, unplaced):
+        if is_complete and self._begin_last_resort(state, view, unplaced):
             return
         if is_unsatisfied:
             self._unplaced = {vacancy.slot for vacancy in unplaced} | ({WITNESSES} if lacks_witnesses else set())
@@ -677,13 +553,13 @@ class Recruitment:
             backoff_s = min(BACKOFF.nth(self._attempts), NEEDS_RETRY_S if self._needs else math.inf)
             self._not_before = now + backoff_s * self._node.rng.uniform(0.75, 1.25)
 
-    def _begin_last_resort(self, view: ClusterView, unplaced: Sequence[Vacancy]) -> bool:
+    def _begin_last_resort(self, state: State, view: ClusterView, unplaced: Sequence[Vacancy]) -> bool:
         """Let the nodes that declined ``unplaced`` be invited again. Return whether a second search is due now."""
         is_due = False
         for vacancy in unplaced:
             has_declined = bool(self._declined_invitations.pop(vacancy.slot, None)) or view.node in vacancy.unconnected
             has_declined |= NO_NETWORKS in vacancy.unconnected.values() and not needs_network(vacancy.service)
-            has_declined |= bool(vacancy.barred) and not live_promises(self._sync.state, view, vacancy.slot)
+            has_declined |= bool(vacancy.barred) and not live_promises(state, view, vacancy.slot)
             if vacancy.slot in self._last_resort:
                 self._last_resort.remove(vacancy.slot)
             elif has_declined or not view.faults.keys().isdisjoint(vacancy.unconnected):

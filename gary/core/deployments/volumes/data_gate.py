@@ -17,7 +17,7 @@ from dataclasses import replace
 from typing import Final, TypeVar
 
 from gary.core.deployments.backups.restores import missing_files
-from gary.core.deployments.documents.document_sync import DocumentSync
+from gary.core.deployments.documents.document_store import DocumentStore
 from gary.core.deployments.documents.promises import Promise
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.next_evaluation import WakeUp
@@ -60,11 +60,11 @@ Services = Mapping[Slot, Service]
 class DataGate:
     """One deployment's gate on this node."""
 
-    def __init__(self, id: DeploymentId, here: MemberNode, sync: DocumentSync) -> None:
+    def __init__(self, id: DeploymentId, here: MemberNode, store: DocumentStore) -> None:
         self._id = id
         self._node = here
-        self._sync = sync
-        own = (each for each in sync.state.data_findings if each.node == here.node)
+        self._store = store
+        own = (each for each in store.state.data_findings if each.node == here.node)
         self._findings = {each for each in own if not (each.is_about_container or each.is_about_domain)}
         self._missing: dict[DataMount, Directory] = {}
         """What the last look has found in the place of data that is gone."""
@@ -86,8 +86,8 @@ class DataGate:
         self._used_since: dict[DataMount, float] = {}
         self._reported_claims = {
             (other.node, other.slot): other.claim
-            for own in sync.state.promises_of(here.node)
-            for other in (newer_anonymous_data(sync.state, own) if own.has_anonymous_data else ())
+            for own in store.state.promises_of(here.node)
+            for other in (newer_anonymous_data(store.state, own) if own.has_anonymous_data else ())
         }
         """The promises of other nodes whose anonymous volumes were reported, so that an accepted finding stays so."""
 
@@ -97,7 +97,7 @@ class DataGate:
 
     @property
     def has_anonymous_volumes(self) -> bool:
-        return bool(self._unadopted or self._sync.state.data.adopted)
+        return bool(self._unadopted or self._store.state.data.adopted)
 
     # Passing the gate
 
@@ -108,7 +108,7 @@ class DataGate:
 
     def _lack(self, slot: Slot, service: Service) -> MissingContent | None:
         for mount, seen in self._missing.items():
-            if needs(self._sync.state, slot, service, mount):
+            if needs(self._store.state, slot, service, mount):
                 is_certain = not self._is_outdated and seen.contents not in (Contents.CHANGING, Contents.SILENT)
                 return MissingContent(_describe_missing(mount, seen), is_failing=is_certain)
         return None
@@ -155,7 +155,7 @@ class DataGate:
 
     def starting(self, slot: Slot, service: Service) -> None:
         """Record that a container may write from now on, and whether it lacks its anonymous volumes."""
-        here, state = self._node, self._sync.state
+        here, state = self._node, self._store.state
         for mount, known in self._known_mounts({slot: service}).items():
             self._used_since[mount] = here.clock.now
             self._remember(mount, replace(known, has_data=not known.is_given_up))
@@ -196,11 +196,11 @@ class DataGate:
 
     def advance(self, wake_up: WakeUp) -> None:
         """Look again if that is due, and tell the other members what was found."""
-        if self._sync.state.take_over:  # Compose's data counts, whatever an earlier deploy has had.
+        if self._store.state.take_over:  # Compose's data counts, whatever an earlier deploy has had.
             self._node.directories.save(self._id, {})
             return
         self._forget_moved_data()
-        here, state, mounts, slots = self._node, self._sync.state, self._mounts(), self._anonymous_slots()
+        here, state, mounts, slots = self._node, self._store.state, self._mounts(), self._anonymous_slots()
         self._unadopted = [own.slot for own in self.writes.promises(state)]
         if mounts or slots or self._unadopted:
             containers = sorted((each.id, each.state) for each in here.engines.containers(self._id))
@@ -219,7 +219,7 @@ class DataGate:
                 self._report_late_writes(own)
 
     def _look_again(self, wake_up: WakeUp) -> None:
-        state, known = self._sync.state, self._node.directories.of(self._id)
+        state, known = self._store.state, self._node.directories.of(self._id)
         own = state.promises_of(self._node.node) if self._missing else ()
         is_awaited = any((service := state.service(each.slot)) and self.lack(each.slot, service) for each in own)
         is_urgent = self.writes.is_urgent(state)
@@ -256,10 +256,10 @@ class DataGate:
 
         def answered(found: Mapping[DataMount, Directory]) -> None:
             before = set(self._findings), dict(self._missing)
-            if here.data_gate(self._id) is self and not self._sync.state.is_removed:
+            if here.data_gate(self._id) is self and not self._store.state.is_removed:
                 with here.directories.one_write(self._id):
                     self._learn(request, found, running | self._running())
-                self.writes.learn(self._sync.state, list(request.anonymous), found)
+                self.writes.learn(self._store.state, list(request.anonymous), found)
             if before != (self._findings, self._missing):
                 here.evaluate(self._id)
             ended("")
@@ -275,12 +275,12 @@ class DataGate:
         awaited = {
             mount: each.identity for mount, each in known.items() if mount in self._missing.keys() - self._used_since
         }
-        name, stores = self._sync.state.name, here.replicator.live_stores(self._id)
+        name, stores = self._store.state.name, here.replicator.live_stores(self._id)
         return InspectDirectories(self._id, name, here.node, self._mounts(), anonymous, awaited, stores)
 
     def _learn(self, request: InspectDirectories, found: Mapping[DataMount, Directory], running: Services) -> None:
         """Compare a look with the records. ``running``: the slots that may have written meanwhile."""
-        state, now, known = self._sync.state, self._node.clock.now, dict(self._known())
+        state, now, known = self._store.state, self._node.clock.now, dict(self._known())
         mounts, slots = set(self._mounts()) & {*request.mounts}, request.anonymous.keys() & self._anonymous_slots()
         writers = DataUsers(state, running.items())
         for mount in sorted(each for each in {*known, *found} if each in mounts or each.slot in slots):
@@ -301,7 +301,7 @@ class DataGate:
         }
 
     def _compare(self, mount: DataMount, known: KnownDirectory | None, seen: Directory) -> None:
-        state, slot = self._sync.state, self._user_of(mount)
+        state, slot = self._store.state, self._user_of(mount)
         assert state.effective is not None
         is_unrecorded = known is None or not (known.has_data or known.is_given_up)
         if is_unrecorded and seen.contents is Contents.MISSING and mount in self._required:
@@ -327,7 +327,7 @@ class DataGate:
     # What to look at
 
     def _data(self) -> WatchedData:
-        state = self._sync.state
+        state = self._store.state
         if self._watched is None or self._watched[0] is not state:
             self._watched = state, watched_data(state, self._node.node)
         return self._watched[1]
@@ -339,26 +339,26 @@ class DataGate:
         return tuple(sorted(mount for mount in mounts if not self._is_being_restored(mount)))
 
     def _anonymous_slots(self) -> list[Slot]:
-        here, state = self._node, self._sync.state
+        here, state = self._node, self._store.state
         slots = {each.labels.slot for each in here.engines.containers(self._id) if each.anonymous_volumes}
         slots.update(each.slot for each in here.directories.of(self._id).values() if each.slot)
         kept = (slot for slot in slots if keeps_anonymous_data(state, here.node, slot))
         return sorted(slot for slot in kept if slot not in missing_files(state, here.node))
 
     def _is_being_restored(self, mount: DataMount) -> bool:
-        state = self._sync.state
+        state = self._store.state
         slots = missing_files(state, self._node.node)
         return any((service := state.service(slot)) and needs(state, slot, service, mount) for slot in slots)
 
     def _running(self) -> dict[Slot, Service]:
         """Return the slots whose containers run, or are being started."""
-        here, state = self._node, self._sync.state
+        here, state = self._node, self._store.state
         running = (each for each in here.engines.containers(self._id) if each.state is ContainerState.RUNNING)
         slots = (*(each.labels.slot for each in running), *here.engines.starting(self._id))
         return {slot: service for slot in slots if (service := state.service(slot))}
 
     def _user_of(self, mount: DataMount) -> Slot:
-        state = self._sync.state
+        state = self._store.state
         if mount.slot and (service := state.service(mount.slot)) and needs(state, mount.slot, service, mount):
             return mount.slot
         return self._data().needed.get(mount, "")
@@ -374,7 +374,7 @@ class DataGate:
                     yield mount, each
 
     def _known_mounts(self, services: Services) -> dict[DataMount, KnownDirectory]:
-        users = DataUsers(self._sync.state, services.items())
+        users = DataUsers(self._store.state, services.items())
         return {mount: known for mount, known in self._known() if users.first(mount)}
 
     def _remember(self, mount: DataMount, known: KnownDirectory | None) -> None:
@@ -387,7 +387,7 @@ class DataGate:
 
     def _forget_moved_data(self) -> None:
         """Forget what is only an old copy now, which the operator may delete and a move may replace."""
-        node, state = self._node.node, self._sync.state
+        node, state = self._node.node, self._store.state
         for mount, _ in self._known():
             is_left = bool(mount.slot) and not keeps_anonymous_data(state, node, mount.slot)
             if mount in self._data().elsewhere or (is_left and mount.slot in state.by_slot):
@@ -403,7 +403,7 @@ class DataGate:
         }
 
     def _missing_finding(self, slot: Slot, mount: DataMount, seen: Directory) -> DataFinding:
-        accept = shell_command("gary accept {}/{}", self._sync.state.name, slot)
+        accept = shell_command("gary accept {}/{}", self._store.state.name, slot)
         choice = f"mount it, and {slot} starts by itself; to use the other files instead, run: {accept}"
         cause, fix = _describe_missing(mount, seen), choice if seen.contents is Contents.FILLED else ""
         return DataFinding(self._node.node, slot, ProblemCode.DATA_MISSING, mount.name, cause, fix)
@@ -416,7 +416,7 @@ class DataGate:
 
     def _report_late_writes(self, own: Promise) -> None:
         """A failover may have missed a first write, which the former host finds when it returns."""
-        state = self._sync.state
+        state = self._store.state
         for other in (each for each in state.by_slot[own.slot] if each.node != own.node):
             if other.is_unwritten:
                 self._unwritten_claims.add((other.slot, other.claim))
@@ -427,7 +427,7 @@ class DataGate:
         if name:  # The data may have belonged to another slot at its last replacement.
             self._findings -= {each for each in self._findings if (each.code, each.cause) == (code, cause)}
         self._findings.add(DataFinding(self._node.node, slot, code, name, cause))
-        self._node.events.tell("volumes", cause, deployment=self._sync.state.name, slot=slot)
+        self._node.events.tell("volumes", cause, deployment=self._store.state.name, slot=slot)
         self._node.evaluate(self._id)
 
 

@@ -7,6 +7,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from gary.core.deployments.backups.restores import missing_files
+from gary.core.deployments.documents.document_store import DocumentStore
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.missing_networks import MissingNetworks
@@ -24,16 +25,17 @@ if TYPE_CHECKING:
 
 
 class FindingPublisher:
-    def __init__(self, id: DeploymentId, here: MemberNode, sync: DocumentSync) -> None:
+    def __init__(self, id: DeploymentId, here: MemberNode, store: DocumentStore, sync: DocumentSync) -> None:
         self._id = id
         self._node = here
+        self._store = store
         self._sync = sync
         self._networks = MissingNetworks(id, here)
         self._certificates: CertificateWatch | None = None
 
     def publish(self, of_gate: Collection[DataFinding], wake_up: WakeUp) -> None:
         """Write this node's findings to the document, if they have changed. Compose has the data of a take-over."""
-        here, state = self._node, self._sync.state
+        here, state = self._node, self._store.state
         if state.take_over:
             return
         published = {each for each in state.data_findings if each.node == here.node}
@@ -46,7 +48,7 @@ class FindingPublisher:
         findings |= self._networks.advance(state, published, wake_up)
         findings |= self._of_secrets(state, published, wake_up) if state.secrets else set()
         if published != findings:
-            draft = self._sync.document.draft()
+            draft = self._store.document.draft()
             draft.record_findings(sorted(findings))
             self._sync.write(draft, here.clock.now)
 

@@ -10,6 +10,7 @@ from gary.core.deployments.containers.reconciler import (
     Containers,
     promised_container,
 )
+from gary.core.deployments.documents.document_store import DocumentStore
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.promises import Promise
@@ -184,16 +185,24 @@ def inherit_homes(here: MemberNode, state: State, containers: Containers, draft:
 class RetainedDataReport:
     """Reports the data that an earlier deploy has left on this node."""
 
-    def __init__(self, id: DeploymentId, here: MemberNode, sync: DocumentSync, view: Callable[[], ClusterView]) -> None:
+    def __init__(
+        self,
+        id: DeploymentId,
+        here: MemberNode,
+        store: DocumentStore,
+        sync: DocumentSync,
+        view: Callable[[], ClusterView],
+    ) -> None:
         self._id = id
         self._node = here
+        self._store = store
         self._sync = sync
         self._view = view
         self._is_reporting = False
 
     def record(self, draft: Draft) -> None:
         """Record which slots have data on this node from an earlier membership or deployment of this name."""
-        state, here = self._sync.state, self._node.node
+        state, here = self._store.state, self._node.node
         retained = self._node.retained_data.of(self._id)
         report_retained(state, here, retained, draft)
         for slot in () if retained else slots_with_leftover_data(state, here):
@@ -203,9 +212,9 @@ class RetainedDataReport:
         """Write this node's leftover data to the document, and drop the local record once all members have it."""
         if self._is_reporting or not self._node.retained_data.of(self._id):
             return
-        draft = self._sync.document.draft()
+        draft = self._store.document.draft()
         self.record(draft)
-        change = self._sync.write(draft, now) if draft else self._sync.document.replica.heads()[0]
+        change = self._sync.write(draft, now) if draft else self._store.document.replica.heads()[0]
         self._is_reporting = True
-        durable = self._sync.durable(change, lambda: len(live_members(self._sync.state, self._view())))
+        durable = self._sync.durable(change, lambda: len(live_members(self._store.state, self._view())))
         durable.listen(lambda: self._node.forget_retained_data(self._id))

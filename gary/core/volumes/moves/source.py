@@ -91,7 +91,7 @@ class Sender:
         is_running = any(container.state is ContainerState.RUNNING for container in containers)
         if reason := obstacle(deployment.state, deployment.view(), move):
             failed(reason)
-        elif is_final and (move.stage is not MoveStage.STOPPED or deployment.sync.failure):
+        elif is_final and (move.stage is not MoveStage.STOPPED or deployment.store.failure):
             failed("the move is not ready for its final copy")
         elif is_final and (is_running or deployment.local_slots.is_operating(move.slots)):
             offered(None)

@@ -102,8 +102,8 @@ class Receiver:
         here, deployment, state = self._node, self.deployment, self.deployment.state
         if move.stage is MoveStage.CANCELLING:
             return move.reason or "the source cancelled the move"
-        if deployment.sync.failure:
-            return f"cannot write to disk: {deployment.sync.failure}"
+        if deployment.store.failure:
+            return f"cannot write to disk: {deployment.store.failure}"
         if self._failures > len(_retries_s(move)):
             return self.error
         is_down = move.source not in here.cluster.alive

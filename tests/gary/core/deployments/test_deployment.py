@@ -73,7 +73,7 @@ def test_a_claimed_slot_starts_only_after_the_claim_is_on_disk() -> None:
 def test_a_promise_received_with_an_invitation_is_acted_on_only_after_the_document_is_on_disk() -> None:
     members = group(A, B)
     reset = with_empty_disk(members[A], members[B].document.replica.save())
-    reset.deployment.sync.save(reset.now)
+    reset.deployment.store.save()
     reset.deployment.received_invitation(B, Invitation(1, ID, (), b""), reset.now)
     reset.deployment.evaluate(reset.now)
     assert started(reset) == []
@@ -92,7 +92,7 @@ def test_an_own_promise_learned_from_a_peer_is_acted_on_only_after_it_is_on_disk
     talk(members)
     advance_to_epoch(members[B], epoch)
     reset = members[A] = with_empty_disk(members[A], old)
-    reset.deployment.sync.save(reset.now)
+    reset.deployment.store.save()
     reset.flush()
     reset.deployment.evaluate(reset.now)
     assert started(reset) == ["web/1"]
@@ -146,7 +146,7 @@ def test_a_member_does_not_call_for_volunteers_until_it_can_write_again() -> Non
         member.now += 10.0
         member.deployment.evaluate(member.now)
     assert not [message for _, message in member.sent if isinstance(message, CallForVolunteers | Invitation)]
-    member.deployment.sync.rewrite()
+    member.deployment.store.rewrite()
     member.flush()
     member.deployment.evaluate(member.now)
     assert isinstance(member.sent[-1][1], CallForVolunteers)
@@ -161,8 +161,8 @@ def test_messages_to_a_member_that_cannot_write_do_not_queue_up_writes() -> None
         members[A].deployment.sync.compare(members[A].now)
         talk({B: members[B]})
         later(members, COMPARE_S)
-    assert members[A].deployment.sync.unwritten == 1
-    members[A].deployment.sync.rewrite()
+    assert members[A].deployment.store.unwritten == 1
+    members[A].deployment.store.rewrite()
     members[A].flush()
     later(members, 2 * COMPARE_S)
     talk(members)
@@ -181,7 +181,7 @@ def test_a_member_whose_disk_recovers_syncs_before_it_starts_containers() -> Non
     members[B].write(lambda draft: draft.deploy(smaller, spec(service(replicas=2), resilience=1)))
     members[B].flush()
     members[B].sent.clear()
-    member.deployment.sync.rewrite()
+    member.deployment.store.rewrite()
     member.flush()
     member.deployment.evaluate(member.now)
     assert started(member) == []
@@ -515,7 +515,7 @@ def test_a_node_with_a_stale_invitation_checks_where_the_data_is_before_it_start
     slot = "db/1" if is_writer else "reader/1"
     late = members[C]
     late.hold(old)
-    late.deployment.sync.save(late.now)
+    late.deployment.store.save()
     late.hear(A, Invitation(1, ID, (slot,), old))
     late.flush()
     if is_writer:

@@ -234,8 +234,8 @@ def test_an_obstacle_spares_the_work_for_later_facts(deployment):
     ("call", "callers"),
     [
         (r"(?<!class )\bClearance\(", {"launch_gate.py"}),
-        (r"\bsupply\.launch\b", {"launch_gate.py"}),
-        (r"\bengines\.launch\b", {"mount_preparer.py"}),
+        (r"\blauncher\.launch\b", {"launch_gate.py"}),
+        (r"\bengines\.launch\b", {"launcher.py"}),
         (r"\b(Create|Start)Container\b", {"effects.py", "engines.py"}),
     ],
 )

@@ -71,7 +71,7 @@ def advance(member: Member, seconds: float, is_missed: Mapping[str, bool]) -> No
         for peer in asked:
             if peer in is_missed:
                 answer = ContactAnswer(1, GONE, LONG_AGO_S, is_missed[peer])
-                member.deployment.recruitment.received_contact_answer(peer, answer, member.now)
+                member.deployment.failover_delay.received_contact_answer(peer, answer, member.now)
 
 
 def acts(member: Member) -> bool:

@@ -176,4 +176,4 @@ class CommandedCluster(Cluster):
 
     def compact(self, host: Host) -> None:
         for deployment in list(host.agent.deployments.values()):
-            self.act(host, lambda agent, now, it=deployment: it.sync.begin_epoch(now) or agent.here.take_effects())
+            self.act(host, lambda agent, now, it=deployment: it.epochs.begin_next() or agent.here.take_effects())

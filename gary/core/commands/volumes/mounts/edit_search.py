@@ -56,7 +56,7 @@ async def uploaded_files(here: CommandedNode, deployment: Deployment, mount: Mou
     """Ask the members in turn for the files of a mount's upload. Not all of them have a large one."""
     if mount.payload is None:
         return {} if version_of(mount) == EMPTY else None
-    peers = deployment.sync.live_peers()[:ASKED_MAX]
+    peers = deployment.peers.live()[:ASKED_MAX]
     arguments = {"deployment": deployment.id, "digest": mount.payload.digest}
     for node in (here.node, *peers) if mount.payload.size_bytes <= LISTED_BYTES_MAX else ():
         with suppress(CommandError):
