@@ -11,7 +11,7 @@ from dataclasses import replace
 from posixpath import join, normpath
 
 from gary.core.commands.database_refusal import BY_DEPLOY, BY_REPEATING, Naming, refuse, used_paths
-from gary.core.commands.volumes.mounts.initial_contents import Hosts, MountPlan
+from gary.core.commands.volumes.mounts.initial_contents import Hosts, MountPlan, is_unpacked
 from gary.core.commands.volumes.mounts.path_search import PathSearchResult
 from gary.core.deployments.backups.restores import dump_in, unfinished, waiting_slots
 from gary.core.deployments.documents.promises import Promise
@@ -44,7 +44,7 @@ def check_uploads_arrive(state: State, spec: Spec, found: PathSearchResult, host
         path, host = shown_path(upload.beside), hosts.name(promise.node)
         there = found.imprints.get(upload.beside, {}).get(promise.node, upload.imprint)
         is_elsewhere = upload.beside in found.former or any(each.name == upload.source for each in plan.locations)
-        if is_elsewhere or there != upload.imprint:
+        if is_elsewhere or (there != upload.imprint and not is_unpacked(upload)):
             flaw = f"{host} already has {path}, and would use that instead of your copy"
             refuse(state, promise, database, hosts.name, BY_DEPLOY, flaw, upload)
         if promise.node not in hosts.rooms:

@@ -249,7 +249,7 @@ def _check_all_hosts_replied(spec: Spec, fresh: Mapping[str, Mount], found: Path
             raise CommandError(ErrorCode.UNAVAILABLE, message, hint)
 
 
-def _is_unpacked(mount: Mount) -> bool:
+def is_unpacked(mount: Mount) -> bool:
     """Whether the client only asks what it must pack. Hosts compare nothing until they know the archive's size."""
     return mount.payload is None and mount.imprint.startswith(TREE)
 
@@ -330,7 +330,7 @@ def _check_one_choice(
     ``ranked``: the slots whose home only ``_data_rank`` has chosen.
     """
     assert state.spec is not None
-    if _is_unpacked(mount):
+    if is_unpacked(mount):
         return
     names = {service_of(slot) for slot in state.current_replicas if state.data.has_data(slot)}
     services = [state.services[name] for name in sorted(names) if writes(state.services[name], mount.beside)]
@@ -388,7 +388,7 @@ def _report_new_mount(state: State, mount: Mount, found: PathSearchResult, hosts
         if (
             mount.imprint.startswith((FILE, TREE))
             and own
-            and not (_is_unpacked(mount) or mount.beside in found.unedited)
+            and not (is_unpacked(mount) or mount.beside in found.unedited)
         ):
             _check_is_data(state, mount, hosts.named(own))
         return
