@@ -20,6 +20,8 @@ pytestmark = pytest.mark.long
 
 NOW_FIELDS = ("/gary.drill was ", "/gary.colocate was ", "/gary.at-most-once was ", "/gary.local-sites was ")
 """Undocumented labels that the status used to show."""
+CORRECTED = {"0.18.0/merged-commands": ["/deployments/shop/history/1/2 was 'unknown' and is 'replaced'"]}
+"""Of two merges that members wrote at once, one has replaced the other."""
 FEATURES = [name for name in RECORDINGS if name.startswith(f"{PREVIOUS}/")]
 
 
@@ -33,7 +35,7 @@ def test_containers_addresses_data_and_reports_are_as_without_the_upgrade(name: 
         assert used <= {each.split()[1] for each in now}
         had["addresses"] = [each for each in had["addresses"] if each in now]
     found = [line for line in differences(before, after) if not any(label in line for label in NOW_FIELDS)]
-    assert not found, "\n".join(found)
+    assert found == CORRECTED.get(name, []), "\n".join(found)
     assert after["containers"] == before["containers"]
     assert after["deployments"].keys() == before["deployments"].keys()
 
