@@ -39,6 +39,8 @@ class PausedContainers(Checker):
         super().__init__()
         self._wrong_since_s: dict[tuple[int, str, str], float] = {}
         self._started_s: dict[tuple[Host, int], float] = {}
+        self._reported: set[tuple[Host, int, str]] = set()
+        """The pauses that were reported at the last look. The input that thaws one may also rewrite its promise."""
 
     def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
         request = effect.question if isinstance(effect, RequestIo) else effect
@@ -50,16 +52,24 @@ class PausedContainers(Checker):
         if container is None or not host.is_paused_by_operator(container):
             return
         promise = _promise_for(host, container)
-        if promise is None or promise.reason_code is not ReasonCode.PAUSED:
+        if promise is None:
             return
+        is_reported = promise.reason_code is ReasonCode.PAUSED
         may_be_rewired = container.labels.wiring and host.private_network
-        if isinstance(request, StopContainer) and not may_be_rewired and _is_wanted(host, container, promise):
-            self.found(cluster, f"{host.name} stopped {promise.slot}, which an operator has paused")
-        elif isinstance(request, FreezeContainer) and not request.is_frozen:
+        if isinstance(request, StopContainer):
+            if is_reported and not may_be_rewired and _is_wanted(host, container, promise):
+                self.found(cluster, f"{host.name} stopped {promise.slot}, which an operator has paused")
+        elif not request.is_frozen and (is_reported or (host, host.life, container.id) in self._reported):
             self.found(cluster, f"{host.name} thawed {promise.slot}, which an operator has paused")
 
     def look(self, cluster: Cluster) -> None:
         now, before, self._wrong_since_s = cluster.clock.now, self._wrong_since_s, {}
+        self._reported = {
+            (host, host.life, container.id)
+            for host in cluster.live()
+            for container in (host.engine.present(now) if host.operator_pauses else ())
+            if (promise := _promise_for(host, container)) and promise.reason_code is ReasonCode.PAUSED
+        }
         for host in cluster.live():
             started_s = self._started_s.setdefault((host, host.life), now)
             if not (host.fences or host.operator_pauses) or host.has_fault or host.engine_error_chance:
