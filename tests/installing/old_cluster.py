@@ -81,7 +81,8 @@ def undisturbed(shop, step):
         assert shop.lost(step) == []
     visits = [_visits(host)[count:] for host, count in zip(hosts, visited, strict=True)]
     print(f"{[client.answered for client in clients]} requests from outside, {list(map(len, visits))} by name")
-    assert [failure for client in clients for failure in client.failures] == []
+    failures = [failure for client in clients for failure in client.failures]
+    assert not failures, failures
     assert [set(lines) for lines in visits] == [{"shop"}] * len(hosts)
     assert _containers(hosts) == containers
 
@@ -96,10 +97,20 @@ def _visits(host):
 
 
 def _listing(host):
+    """The server of 0.18 drops the request that it is answering when it is replaced. So one request may be repeated."""
     (socket,) = host.live_root.glob(f"var/lib/gary/sockets/*/{SOCKET_NAME}")
+    has_repeated = False
 
     def ask():
-        status, body = request(socket, "GET", "/containers/json")
+        nonlocal has_repeated
+        try:
+            status, body = request(socket, "GET", "/containers/json")
+        except (ConnectionResetError, BrokenPipeError, http.client.IncompleteRead) as error:
+            if has_repeated:
+                raise
+            has_repeated = True
+            print(f"the cluster socket dropped a request: {error!r}")
+            status, body = request(socket, "GET", "/containers/json")
         if status != http.client.OK or b"web" not in body:
             raise Failure(f"{status} {body!r}")
 

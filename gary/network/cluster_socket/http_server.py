@@ -39,6 +39,8 @@ RECENT_S: Final = 10.0
 """Clients list, inspect and then subscribe in separate requests. A change within this time is not lost in between."""
 CHECK_CLIENT_S: Final = 5.0
 DISCARDED_BYTES_MAX: Final = 1 << 20
+DRAIN_S: Final = 2.0
+"""How long a replaced server keeps its connections. Their clients see no changes during that time."""
 
 
 class HttpServer:
@@ -55,6 +57,7 @@ class HttpServer:
         self.removed: dict[str, tuple[float, Json]] = {}
         """The containers that were listed until recently, with the time at which to forget each."""
         self._free = threading.Semaphore(CONNECTIONS_MAX)
+        self._accepting = threading.Lock()
 
     def update(self, listing: Listing) -> None:
         if listing == self.listing:
@@ -68,13 +71,25 @@ class HttpServer:
             self.api, self.removed = api, removed
             self.changed.notify_all()
 
-    def serve(self, connection: socket.socket) -> None:
-        """Answer the requests on ``connection`` in a new thread, and close it."""
-        if self._free.acquire(blocking=False):
-            threading.Thread(target=self._handle, args=(connection,), daemon=True).start()
-        else:
-            self.count("connections_refused")
-            connection.close()
+    def accept(self, listener: socket.socket) -> None:
+        """Accept a client, and answer its requests in a new thread. Blocks for ever after ``stop_listening``."""
+        with self._accepting:
+            connection, _ = listener.accept()
+            if self._free.acquire(blocking=False):
+                threading.Thread(target=self._handle, args=(connection,), daemon=True).start()
+            else:
+                self.count("connections_refused")
+                connection.close()
+
+    def stop_listening(self) -> None:
+        """Leave new clients to a successor."""
+        self._accepting.acquire()
+
+    def drain(self) -> None:
+        """Wait until the clients have closed their connections, for at most ``DRAIN_S``."""
+        deadline = time.monotonic() + DRAIN_S
+        for _ in range(CONNECTIONS_MAX):
+            self._free.acquire(timeout=max(0, deadline - time.monotonic()))
 
     def _handle(self, connection: socket.socket) -> None:
         try:

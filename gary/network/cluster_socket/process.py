@@ -2,7 +2,8 @@
 
 ``gary.system.child_processes`` describes the protocol. A frame is a pickled ``Listing``. Agents of other versions
 expect the greeting to be a JSON object with ``build``, and the first descriptor to be the socket that containers mount.
-While no agent is connected, the server exits if its directory is removed.
+A server that is told to exit first answers the requests in flight. While no agent is connected, the server exits if its
+directory is removed.
 """
 
 from __future__ import annotations
@@ -54,6 +55,7 @@ def main(path: str, build: str, agent: int, *files: int) -> None:
             if not os.fstat(directory).st_nlink:
                 return
         connection, _ = control.accept()
+    server.drain()
 
 
 def _serve_clients(public: socket.socket, server: HttpServer) -> None:
@@ -61,7 +63,7 @@ def _serve_clients(public: socket.socket, server: HttpServer) -> None:
     try:
         while select.select([public], [], []):
             with suppress(BlockingIOError, ConnectionError):  # The client has gone.
-                server.serve(public.accept()[0])
+                server.accept(public)
     finally:
         sys.excepthook(*sys.exc_info())  # The module ``traceback`` would cost memory.
         os._exit(1)
@@ -76,7 +78,9 @@ def _serve_agent(agent: socket.socket, server: HttpServer, build: str, files: tu
             if len(frame := reader.read(size)) == size:
                 server.update(pickle.loads(frame))
                 agent.sendall(b"\0")
-        return header != bytes(LENGTH_SIZE_BYTES)
+        if header == bytes(LENGTH_SIZE_BYTES):
+            server.stop_listening()
+            return False
     return True
 
 

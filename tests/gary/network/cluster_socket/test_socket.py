@@ -230,6 +230,23 @@ def test_the_socket_stays_the_same_through_a_new_agent_a_new_version_and_a_kille
     assert (host.serve(listing(web("2"))), host.names()) == (identity, ["/shop-web-2"])
 
 
+@pytest.mark.long
+def test_a_server_that_is_replaced_answers_the_request_that_it_has_accepted_and_then_exits(host, monkeypatch):
+    host.serve(listing(web("1")))
+    stream, slow = host.send("/events").getresponse(), host.connect()
+    slow.sendall(b"GET /containers/json HTTP/1.0\r\n")
+    first = host.server_pid()  # It accepts in order, so it has the slow client too.
+    host.restart_agent()
+    monkeypatch.setattr(child_processes, "_build", lambda: "a later version")
+    host.serve(listing(web("2")))
+    slow.sendall(b"\r\n")
+    with slow.makefile("rb") as answer:
+        assert b"/shop-web-1" in answer.read()
+    assert (host.server_pid() != first, host.names()) == (True, ["/shop-web-2"])
+    with pytest.raises(http.client.IncompleteRead):
+        stream.read()
+
+
 def test_a_new_agent_replaces_a_server_whose_library_was_updated(host, monkeypatch, tmp_path):
     library = shutil.copy(re.search(r"/\S+/libm\.so\S*", Path("/proc/self/maps").read_text())[0], tmp_path)
     with monkeypatch.context() as patch:
