@@ -44,7 +44,7 @@ async def hold_snapshot(job: Job, group: Group, holds: list[SnapshotHold]) -> He
     """Take a snapshot of the group. Its hold is added to ``holds``, and the caller must end it."""
     store = group.local.saved.store
     try:
-        holds.append(hold := group.home.hold_snapshot())
+        holds.append(hold := group.home.operations.hold_snapshot())
     except CommandError as error:
         raise TaskFailed(f"cannot take a snapshot of {store.name}: {error.message}") from error
     while hold.position is None:
@@ -88,7 +88,7 @@ async def import_restored(
     writers = {slot for slot in local.data_slots if local.state.data.has_data(slot)}
     is_partial = bool(writers) and writers <= _half_restored(local.state, local.here.node, has_continued=has_continued)
     try:
-        operation = group.home.import_restored(owner, mounts, kept, is_partial=is_partial)
+        operation = group.home.operations.import_restored(owner, mounts, kept, is_partial=is_partial)
     except CommandError as error:
         raise TaskFailed(error.message) from error
     try:

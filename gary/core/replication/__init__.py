@@ -7,10 +7,11 @@ It reads the source, so it misses a change through a local alias of a collection
 - The wait before a vote, and listening: ``VoteWait``.
 - The stage of the live data (none, importing, starting, ready or released): ``failover/stages.py``, whose table lists
   the allowed transitions.
-- What is stored and what is still being written; the peers' reports: ``Participant``.
+- What is stored and what is still being written: ``Participant``.
+- The peers' reports: ``Peers``.
 - Unsent messages, and the intent and scrub numbers in them: ``Outbox``.
 - The lease and the fence: ``Lease``.
 - The store's contents, its running request and its errors: ``LocalStore``.
-- Operations, and the snapshots that they hold: ``Home``.
+- Operations: ``OperationQueue``. The snapshots that they hold: ``SnapshotHolds``.
 - Elections and promotions: ``Candidacy``.
 """

@@ -21,7 +21,7 @@ def prepare_exit(groups: Sequence[Group], clock: Clock, handover_s: float, ready
     """
     flushed_by = clock.now + (handover_s / 2 or FLUSH_S_MAX)
     until = max(flushed_by, clock.now + handover_s)
-    flushes = {group: group.home.flush(patience_s=0.0) for group in groups if group.local.voter.is_home}
+    flushes = {group: group.home.holds.flush(patience_s=0.0) for group in groups if group.local.voter.is_home}
     freezers = [group.local.deployment.local_slots.freezer for group in groups]
     for freezer in freezers:
         freezer.begin_exit()

@@ -49,12 +49,14 @@ from gary.core.replication.failover.records import (
 )
 from gary.core.replication.holder.candidacy import Candidacy
 from gary.core.replication.holder.holder import Holder
+from gary.core.replication.home.export import export_conflict
 from gary.core.replication.home.home import Home
 from gary.core.replication.home.job_results import JobResults
 from gary.core.replication.home.last_writes import LastWrites
 from gary.core.replication.home.late_copies import LateCopies
 from gary.core.replication.home.versions import needed_for_rollbacks
 from gary.core.replication.lease_renewal import Lease
+from gary.core.replication.live_snapshots import take_snapshot
 from gary.core.replication.operations import DATA_MISSING
 from gary.core.replication.participant import Participant
 from gary.core.replication.routine_reports import is_routine
@@ -97,7 +99,7 @@ class Group:
 
     def decode(self, sender: NodeId, fields: list[object]) -> tuple[Report, bool]:
         """Return a report, and whether it repeats the one of the sender's last renewal. Raises ``ValueError``."""
-        last = self.local.report_of(sender, since=self.local.now - WAIT_S)
+        last = self.local.peers.report_of(sender, since=self.local.now - WAIT_S)
         is_renewal = last is not None and last.kind in (Kind.RENEW, Kind.GRANT)
         repeated = repeat_report(last, self._encoded.get(sender, ()), fields) if last and is_renewal else None
         report, self._encoded[sender] = repeated or decode_report(fields), fields
@@ -106,7 +108,7 @@ class Group:
     def received(self, sender: NodeId, report: Report, *, is_repeated: bool = False) -> None:
         local, before = self.local, self.local.voter
         has_news = not is_repeated and not is_routine(local, sender, report)
-        local.note_report(sender, report)
+        local.peers.note_report(sender, report)
         self._learn(report.record)
         if not local.is_exiting:  # Otherwise the home's next message would drop the note of this very shutdown.
             local.save_voter(hear(local.voter, sender))
@@ -180,19 +182,19 @@ class Group:
         local.note_owned()
         local.starts.observe()
         self._check_host()
-        self._scrubs.advance(self.home.snapshot_restore)
+        self._scrubs.advance(self.home.operations.snapshot_restore)
         if must_step_down := self._must_step_down():
             # Until this home is deposed, the next one may continue from the data of a committed restore.
-            end = self.home.cancel_operations if local.voter.is_home else self.home.end_operations
+            end = self.home.operations.cancel if local.voter.is_home else self.home.operations.end
             end("another node has taken over")
             self._step_down()
         elif local.voter.is_home:
-            self.candidacy.advance(has_failed=bool(self.home.data_failure()) or self.home.resignation.is_running)
+            self.candidacy.advance(has_failed=bool(self.local.host.data_failure()) or self.home.resignation.is_running)
             self.home.advance(is_candidate=self.candidacy.election is not None, may_export=may_export)
         else:
-            self.home.end_operations("this node is no longer the home")
+            self.home.operations.end("this node is no longer the home")
             self._holder.advance(may_begin=may_begin)
-        self.home.check_holds()
+        self.home.holds.check()
         if local.store.contents is not None and (local.is_durable or local.is_stored_enough):
             self._thin()
         if local.voter.is_home and not must_step_down:
@@ -226,15 +228,15 @@ class Group:
         elif local.now >= self._checked_at + CHECK_AGAIN_S:
             self._checked_at = local.now
             local.writes.check()
-            if local.home_intent is not Intent.STAYS:
+            if local.peers.home_intent is not Intent.STAYS:
                 local.save(local.saved, even_if_unchanged=True)  # Only a write shows whether it could store a vote.
             local.here.host_checks.check_start()
-        if local.store.errors or local.problem():
+        if local.store.errors or local.host.problem():
             local.writes.check(RENEW_S)
             local.wake(local.now + RENEW_S)
         if local.writes.needs_remount:
             sharing = (each.local for each in self._all_groups() if each.local.deployment is local.deployment)
-            if all(each.voter.live is None or each.has_stopped() for each in sharing):
+            if all(each.voter.live is None or each.host.has_stopped() for each in sharing):
                 local.writes.remount()
 
     def _is_promised(self) -> bool:
@@ -265,7 +267,7 @@ class Group:
 
         if local.saved.is_fenced:
             self.lease.close()
-        if local.store.contents is None or local.store.is_busy or not local.has_stopped():
+        if local.store.contents is None or local.store.is_busy or not local.host.has_stopped():
             return
         if local.saved.stage is LiveStage.STARTING or not local.store.has_live_data:
             stepped_down(None)  # The services have written nothing that a snapshot lacks.
@@ -276,7 +278,7 @@ class Group:
             current_s = local.store.current_s(local.store.newest)
             taken_s = current_s and math.nextafter(current_s, math.inf)
             kept_for = "this host's last writes, which a failover left behind"
-            local.take_snapshot(live, stepped_down, kept_for, taken_s=taken_s)
+            take_snapshot(local, live, stepped_down, kept_for, taken_s=taken_s)
 
     @contextmanager
     def reading(self, position: Position) -> Iterator[None]:
@@ -323,16 +325,16 @@ class Group:
         local, nodes = self.local, self.local.record.nodes
         needed = {local.store.newest, *self.home.positions_in_use(), *self._scrubs.needed()}
         if local.voter.is_home and local.store.space_error:
-            reports = map(local.report_of, local.record.holders)
+            reports = map(local.peers.report_of, local.record.holders)
             if all(report is not None and report.newest == local.store.newest for report in reports):
                 return set(filter(None, needed))  # No increment needs an older one, and the services need its space.
         # The other holders may be one snapshot behind when they have to copy from each other.
         needed.update(snapshot.position for snapshot in local.store.snapshots[-2:])
         needed.update(local.record.ancestors[-1:] if local.store.newest and local.store.newest.sequence < 2 else ())
         if local.voter.is_home:
-            needed.update(report.newest for node, (report, _) in local.reports.items() if node in nodes)
+            needed.update(report.newest for node, (report, _) in local.peers.reports.items() if node in nodes)
             needed.update(p for node, positions in self.transfers.offered.items() if node in nodes for p in positions)
-            unheard = [node for node in local.record.holders if node not in local.reports]
+            unheard = [node for node in local.record.holders if node not in local.peers.reports]
             needed.update(snapshot.position for snapshot in local.store.snapshots[-4:] if unheard)
         return {position for position in needed if position is not None}
 
@@ -365,7 +367,9 @@ class Group:
             return "stopped while its data changes place"
         if local.spec is None or not is_replicating(local.state, local.id):
             return ""
-        return local.problem() or self.candidacy.waiting or "stopped until a node has taken over its replicated data"
+        return (
+            local.host.problem() or self.candidacy.waiting or "stopped until a node has taken over its replicated data"
+        )
 
     def reason_to_wait(self, slot: Slot, one_off_addresses: frozenset[str] | None = None) -> MissingContent | None:
         """Return why the container of ``slot`` cannot start yet, although it need not stop."""
@@ -391,6 +395,10 @@ class Group:
             return MissingContent("waiting for an address in a private network, which partition: failover needs")
         is_covered = self.lease.is_held and addresses <= self.lease.addresses
         return None if is_covered else MissingContent(self.lease.error or "waiting for a lease from its voters")
+
+    @property
+    def export_conflict(self) -> Slot:
+        return export_conflict(self.local)
 
     @property
     def is_reclaiming(self) -> bool:
@@ -433,8 +441,8 @@ class Group:
         """Take over nothing from now on, and store that this voter may miss the home's next writes."""
         local = self.local
         local.note_exit(may_restart=may_restart)
-        if not may_restart and local.is_staying(local.here.node):
-            local.note_going_down(local.here.node)
+        if not may_restart and local.peers.is_staying(local.here.node):
+            local.peers.note_going_down(local.here.node)
             self._going_down_at, self._relieved_by = local.now, local.now + RELIEF_S
         # The holders wait for a home that restarts, and the home replaces a voter that stays down.
         if len(local.record.all_voters) > 1 and (local.voter.is_home or not may_restart):
@@ -444,13 +452,13 @@ class Group:
     def shut_down(self) -> None:
         """Stop the services and send a final snapshot, because the host or its agent is shutting down."""
         # A node that is still taking over has no writes to send. One that is restoring a snapshot will have.
-        if self.local.voter.is_home and (self.local.saved.stage is LiveStage.READY or self.home.is_operating):
-            self.home.begin_shutdown()
+        if self.local.voter.is_home and (self.local.saved.stage is LiveStage.READY or self.home.operations.is_running):
+            self.home.operations.begin_shutdown()
 
     @property
     def is_shutting_down(self) -> bool:
         """Whether the final snapshot is still to be sent, the successor has not answered, or a write is pending."""
-        local, handover = self.local, self.home.shutdown
+        local, handover = self.local, self.home.operations.shutdown
         if self._is_vote_needed():
             return True
         if handover is None:
@@ -461,8 +469,12 @@ class Group:
     def _is_vote_needed(self) -> bool:
         """Whether the home could lose its lease when this voter is down. The others may be going down too."""
         local, record = self.local, self.local.record
-        if local.is_staying(local.here.node) or local.now >= self._relieved_by or not local.is_staying(record.home):
+        if (
+            local.peers.is_staying(local.here.node)
+            or local.now >= self._relieved_by
+            or not local.peers.is_staying(record.home)
+        ):
             return False
-        staying = [node for node in record.all_voters if local.is_staying(node)]
-        confirmed = [node for node in staying if local.report_of(node, since=self._going_down_at)]
+        staying = [node for node in record.all_voters if local.peers.is_staying(node)]
+        confirmed = [node for node in staying if local.peers.report_of(node, since=self._going_down_at)]
         return local.here.node in record.all_voters and not record.has_half(confirmed)

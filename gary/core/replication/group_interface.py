@@ -1,4 +1,4 @@
-"""The interface that the checks of a ``Participant`` need from it."""
+"""The interface that the parts of a ``Participant`` need from it."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ class CheckedGroup(Protocol):
     deployment: Deployment
     saved: SavedGroup
     store: LocalStore
+    is_exiting: bool
 
     @property
     def id(self) -> str: ...
@@ -27,6 +28,9 @@ class CheckedGroup(Protocol):
 
     @property
     def slots(self) -> tuple[Slot, ...]: ...
+
+    @property
+    def data_slots(self) -> tuple[Slot, ...]: ...
 
     @property
     def voter(self) -> Voter: ...

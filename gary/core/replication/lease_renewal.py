@@ -113,7 +113,7 @@ class Lease:
     def _wanted_addresses(self) -> frozenset[str]:
         one_offs = self._group.deployment.local_slots.one_offs.addresses(self._group.data_slots)
         current = one_offs.union(*map(self.addresses_of, self._group.slots))
-        return current if current >= self.addresses or self._group.has_stopped() else current | self.addresses
+        return current if current >= self.addresses or self._group.host.has_stopped() else current | self.addresses
 
     def renew(self, before: Callable[[], None], may_begin: Callable[[], bool]) -> None:
         """Take the next step of a renewal. ``before`` may update the record before grants are requested.

@@ -141,14 +141,14 @@ class ReplicationManager:
         self._decided.pop(deployment, None)
         self.images.note(deployment, (group.local.store for group in self._groups[deployment].values()))
         for id, group in self._groups.pop(deployment).items():
-            group.home.end_operations("the application was removed")
+            group.home.operations.end("the application was removed")
             group.local.writes.report()
             if group.local.store.may_have_imported:
                 self._dropped.append(group)
             if group.candidacy.promotion is not None and group.candidacy.is_promoting:
                 group.candidacy.promotion.end("the application was removed")
             self._saved.setdefault(deployment, {})[id] = group.local.saved
-            has_stopped = group.local.engine_away_since() is None and not self._node.engines.containers(deployment)
+            has_stopped = group.local.host.engine_away_since() is None and not self._node.engines.containers(deployment)
             if group.local.saved.is_fenced and has_stopped:
                 group.lease.remove_for_good()
         self._note_names(deployment)
@@ -211,16 +211,14 @@ class ReplicationManager:
             group.local
             for group in groups
             if not (
-                group.home.export_conflict
-                if group.local.spec is None
-                else is_replicating(group.local.state, group.local.id)
+                group.export_conflict if group.local.spec is None else is_replicating(group.local.state, group.local.id)
             )
         )
         return any(local.voter.live is not None or local.durable.voter.live is not None for local in former)
 
     def _may_export(self, deployment: DeploymentId, group: Group) -> bool:
         """Nested paths may have separate stores. The outer one goes first, or it would set the inner aside."""
-        former = (g for g in self.groups(deployment).values() if g.local.spec is None and not g.home.export_conflict)
+        former = (g for g in self.groups(deployment).values() if g.local.spec is None and not g.export_conflict)
         stored = [each.local.sources or () for each in former]
 
         def depth(own: Sequence[str]) -> int:

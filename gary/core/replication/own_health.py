@@ -12,7 +12,7 @@ def own_health(group: Group) -> GroupHealth:
     is_home, is_wanted = local.voter.is_home, local.spec is not None
     slots = local.slots or (local.saved.store.name,)
     must_import = here.node in awaiting_import(local.state, local.id)
-    error = local.problem() or next(filter(None, store.errors.values()), "")
+    error = local.host.problem() or next(filter(None, store.errors.values()), "")
     return GroupHealth(
         local.id,
         slots,

@@ -1,4 +1,4 @@
-"""The state that all of this node's roles in one group share: its durable record, its store, and its peers' reports."""
+"""The state that all of this node's roles in one group share: its durable record, and the messages that tell it."""
 
 from __future__ import annotations
 
@@ -6,25 +6,15 @@ import math
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 
-from gary.core.access.trust.hold_texts import ON_HOLD
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.replication.replicated_groups import GroupSpec, is_replicating, replicated_groups
 from gary.core.deployments.scheduling.grades import Fitness
-from gary.core.deployments.scheduling.memory_needs import group_need
-from gary.core.deployments.scheduling.suitability import lack_of_needs
-from gary.core.deployments.volumes.data_mounts import data_left_behind, data_mounts, written_in_any_spec
-from gary.core.deployments.volumes.data_moves import services_of
+from gary.core.deployments.volumes.data_mounts import data_mounts, written_in_any_spec
 from gary.core.deployments.volumes.data_places import all_copies
-from gary.core.host.host_policy import ONLY_VOTES
-from gary.core.host.memory_room import EXHAUSTED
 from gary.core.io.data_requests import DataOwner
 from gary.core.io.snapshot_requests import (
     ExportData,
-    OpenStore,
-    PullSnapshot,
-    ScrubSnapshot,
-    TakeSnapshot,
     anonymous_volumes_of,
 )
 from gary.core.replication.batches import Batches
@@ -44,28 +34,24 @@ from gary.core.replication.failover.protocol import (
     upholds_minimum,
 )
 from gary.core.replication.failover.records import (
-    Intent,
     Kind,
     LiveStage,
     Report,
     SavedGroup,
-    Snapshot,
     encode_saved,
-    note_of,
 )
 from gary.core.replication.failover.vote_wait import VoteWait
-from gary.core.replication.fitness import SelfReport, fitness_of, port_conflict
+from gary.core.replication.fitness import SelfReport, fitness_of
+from gary.core.replication.host_status import HostStatus
 from gary.core.replication.node_interface import ReplicatingNode
 from gary.core.replication.outbox import GroupOutbox
+from gary.core.replication.peers import Peers
 from gary.core.replication.start_failures import StartFailures
 from gary.core.replication.store.local_store import LocalStore
 from gary.core.replication.write_checks import WriteChecks
 from gary.core.storage import stored_records
 from gary.core.volumes.moves.node_interface import owner_of
-from gary.model.host_faults import HostFault
 from gary.model.identity import NodeId, Slot
-from gary.runtime.base import ContainerState
-from gary.spec import Service
 from gary.volumes.base import DataMount
 
 EARLY_S = 0.001
@@ -80,7 +66,6 @@ class Participant:
     """This node in one group. Other classes read its attributes, and change them only through its methods.
 
     - ``saved``: its state, which may not be on disk yet. ``durable``: what is.
-    - ``reports``: each peer's last report, with the time at which it arrived.
     - ``advances``: how often the group has been advanced.
     - ``is_steady``: the last advance has left nothing to wait for, except the usual renewals and rounds.
     - ``is_exiting``: the agent is about to exit.
@@ -102,12 +87,12 @@ class Participant:
         self.starts = StartFailures(self)
         self.batches = batches
         self.outbox = GroupOutbox(here, saved.store, batches)
-        self.reports: dict[NodeId, tuple[Report, float]] = {}
+        self.peers = Peers(self, self.outbox)
+        self.host = HostStatus(self, self.writes, self.peers)
         self.has_booted = here.advertising.host_epoch == here.boot_epoch and saved.voter.record != Record()
         self.wait = VoteWait(here.node, here.clock.now, has_booted=self.has_booted)
         self.is_steady = self.is_exiting = False
         self.advances = 0
-        self._going_down: dict[NodeId, int] = {}
         self._look_soon = look_soon
         self._unwritten = 0
         self._wake_at = math.inf
@@ -181,29 +166,11 @@ class Participant:
         return not self._unwritten
 
     @property
-    def state_failure(self) -> str:
-        """Why this node cannot store its state, or an empty string."""
-        return self.here.write_queue.failure or self._error_of(HostFault.STATE_UNWRITABLE)
-
-    @property
     def is_stored_enough(self) -> bool:
         """Whether this node takes part in leases with the state that it has stored, while its disk is busy or fails."""
         stored = self.durable
         is_same = replace(self.saved, voter=stored.voter, owned=stored.owned, versions=stored.versions) == stored
         return is_same and lacks_only_minimum(stored.voter, self.voter)
-
-    def unwritable_voters(self, future: Iterable[NodeId] = ()) -> set[NodeId]:
-        """Return the other voters, and the ``future`` ones, that report that they cannot store their state."""
-        faults, others = self.here.cluster.faults, self.record.all_voters.union(future) - {self.here.node}
-        return {node for node in others if HostFault.STATE_UNWRITABLE in faults.get(node, ())}
-
-    def is_staying(self, node: NodeId) -> bool:
-        """Whether ``node`` is up, and has not said that it is going down."""
-        return self.here.cluster.alive.get(node) not in (None, self._going_down.get(node))
-
-    def can_others_elect(self) -> bool:
-        others = self.record.all_voters - self.unwritable_voters() - {self.here.node}
-        return self.record.has_majority([node for node in others if node in self.here.cluster.alive])
 
     @property
     def is_converting(self) -> bool:
@@ -364,26 +331,28 @@ class Participant:
         """
         if self.is_dropped:
             return
-        is_stalled = bool(self.state_failure) and kind in (Kind.QUERY, Kind.REPLY, Kind.RENEW) and not number
+        is_stalled = bool(self.host.state_failure) and kind in (Kind.QUERY, Kind.REPLY, Kind.RENEW) and not number
         newest = None if self.writes.error else self.store.newest
         early: set[NodeId] = set()
         if kind is Kind.RENEW and number and number != self._renewal_number:
             self._renewal_number, nodes = number, self._first_asked(set(nodes))
         if kind is Kind.RENEW and not self.is_durable and self.is_stored_enough:
-            is_stalled = bool(self.state_failure)
-            early = {node for node, (last, _) in self.reports.items() if reaches_minimum(self.record, last.newest)}
+            is_stalled = bool(self.host.state_failure)
+            early = {
+                node for node, (last, _) in self.peers.reports.items() if reaches_minimum(self.record, last.newest)
+            }
         elif kind is Kind.GRANT and not self.is_durable and self.is_stored_enough:
             is_stalled = upholds_minimum(self.record, self.durable.voter.record, newest)
         if kind not in (Kind.RENEW, Kind.GRANT) or self._told[0] != self.advances:
-            self._told = self.advances, self.obstacle()
+            self._told = self.advances, self.host.obstacle()
         voter = self.durable.voter if is_stalled else self.voter
         report = Report(
-            *(kind, number, voter.term, voter.record, newest, self.problem(), self._told[1], election, since),
+            *(kind, number, voter.term, voter.record, newest, self.host.problem(), self._told[1], election, since),
             is_leaving=self.here.advertising.is_leaving,
             has_failed_to_start=self.starts.is_blamed,
             current_s=self.store.current_s(newest),
-            is_going_down=not self.is_staying(self.here.node),
-            is_restarting=self.is_exiting and self.is_staying(self.here.node),
+            is_going_down=not self.peers.is_staying(self.here.node),
+            is_restarting=self.is_exiting and self.peers.is_staying(self.here.node),
         )
         may_be_damaged = bool(self.store.damage or self.unverified_start)
         for node in sorted(nodes):
@@ -397,163 +366,18 @@ class Participant:
         record, alive = self.record, self.here.cluster.alive
         period = self.now // WITNESS_RENEW_S, record.term, record.voters, [alive.get(node) for node in sorted(voters)]
         is_all_due, self._all_asked_in = period != self._all_asked_in, period
-        prompt = [node for node in record.holders if self.report_of(node, since=self.now - LATE_S)]
+        prompt = [node for node in record.holders if self.peers.report_of(node, since=self.now - LATE_S)]
         return voters if is_all_due or not record.has_half((self.here.node, *prompt)) else voters & record.holders
 
     def _flush(self) -> None:
         if self.is_durable:
             self.outbox.flush()
 
-    # What the peers have said
-
-    def note_report(self, sender: NodeId, report: Report) -> None:
-        self.reports[sender] = report, self.now
-        if sender == self.record.home or not self.here.clock.is_future(report.current_s):
-            self.store.note_current(report.newest, report.current_s)
-        if report.is_going_down:
-            self.note_going_down(sender)
-
-    def note_going_down(self, node: NodeId) -> None:
-        """The note names the node's boot epoch, so it ends when its agent starts again."""
-        self._going_down[node] = self.here.cluster.alive.get(node) or 0
-
-    def report_of(self, node: NodeId, since: float = -math.inf) -> Report | None:
-        """Return the last report of ``node``, unless it arrived before ``since``."""
-        report, at = self.reports.get(node, (None, since))
-        return report if at >= since else None
-
-    @property
-    def awaited_scrub(self) -> int:
-        """The number of the scrub of this node's copy for which the home waits, or 0."""
-        report = self.report_of(self.record.home, since=self.now - WAIT_S)
-        asked = 0 if report is None else report.scrub.asked
-        return 0 if asked == self.outbox.scrub_passed else asked
-
-    @property
-    def home_intent(self) -> Intent:
-        report = self.report_of(self.record.home, since=self.now - 2 * RENEW_S)
-        return Intent.STAYS if report is None or report.record.term != self.record.term else report.intent
-
-    def highest_term(self) -> Term:
-        return max((report.term for report, _ in self.reports.values()), default=Term())
-
     def fitness(self, node: NodeId) -> Fitness:
         """Return how well ``node`` could take over, going by its profile and its last report."""
         said = SelfReport()
         if node == self.here.node:
-            said = SelfReport(self.problem(), self.obstacle(), self.starts.is_blamed)
-        elif (report := self.report_of(node)) is not None:
+            said = SelfReport(self.host.problem(), self.host.obstacle(), self.starts.is_blamed)
+        elif (report := self.peers.report_of(node)) is not None:
             said = SelfReport(report.problem, report.obstacle, report.has_failed_to_start)
         return fitness_of(self.here, self.state, self.slots, node, said)
-
-    # This host
-
-    def problem(self) -> str:
-        """Return why this node cannot keep copies, or an empty string."""
-        if self.here.advertising.only_votes and self.here.node in self.record.holders:
-            return ONLY_VOTES  # It was a holder before its policy changed.
-        store = self.store
-        write_error = self.writes.error or ("" if store.contents is None else store.contents.write_error)
-        scrub_error = store.errors.get(ScrubSnapshot, "") if self.awaited_scrub else ""
-        open_error = store.read_only_error or store.errors.get(OpenStore)
-        return open_error or write_error or store.errors.get(PullSnapshot) or scrub_error
-
-    def obstacle(self) -> str:
-        """Return why this node could not start the services now, or an empty string."""
-        here = self.here
-        if (
-            self.is_exiting
-            or here.advertising.is_shutting_down
-            or here.advertising.is_leaving
-            or here.is_expelled
-            or self.is_dropped
-        ):
-            return "it is shutting down or leaving the cluster"
-        if here.is_on_hold and self.record.home != here.node:
-            return ON_HOLD
-        if obstacle := self.host_obstacle() or self.writes.error:
-            return obstacle
-        if self.record.home != here.node and (uncopied := data_left_behind(self.state, self.slots)):
-            return uncopied
-        if self.record.home != here.node and (conflict := port_conflict(self.state, self.slots, here.node)):
-            return conflict
-        if self.record.home != here.node and (lack := lack_of_needs(here, self.state, self.slots, here.node)):
-            return lack
-        is_newcomer = self.state.memory_use and here.node not in (self.record.home, self.record.successor)
-        if is_newcomer and here.advertising.room().is_exhausted_by(group_need(self.state, self.slots)):
-            return EXHAUSTED
-        lacks = (here.supply.lack(self.deployment.id, s) for s in services_of(self.state, self.slots).values())
-        return next((lack.reason for lack in lacks if lack is not None), "")
-
-    def host_obstacle(self) -> str:
-        """Return why this node can neither start nor stop containers, or an empty string."""
-        return self.host_failure() or ("its container engine has not answered yet" if self.awaits_engine() else "")
-
-    def host_failure(self) -> str:
-        """Like ``host_obstacle``, but a slow start of the agent does not count."""
-        if self.engine_away_since() is not None and not self.awaits_engine():
-            return "its container engine is down"
-        if self._error_of(HostFault.ENGINE_NOT_RESPONDING):
-            return HostFault.ENGINE_NOT_RESPONDING.cause
-        return self.state_failure and f"cannot write to disk: {self.state_failure}"
-
-    def _error_of(self, fault: HostFault) -> str:
-        conditions = self.here.conditions
-        return conditions.errors[fault] if conditions.is_failing(fault) else ""
-
-    def is_running(self) -> bool:
-        """Whether a container of the group is seen to run, with or without its engine."""
-        engines, id = self.here.engines, self.deployment.id
-        running = (each for each in engines.containers(id) if each.state is ContainerState.RUNNING)
-        return any(container.labels.slot in self.data_slots for container in (*running, *engines.living(id)))
-
-    def engine_away_since(self) -> float | None:
-        return self.here.engines.away_since(self._runtime())
-
-    def awaits_engine(self) -> bool:
-        return self.here.engines.is_awaited(self._runtime())
-
-    def _runtime(self) -> str | None:
-        return self.here.engines.runtime_for(self.state.service(self.saved.store.name) or Service(""))
-
-    def has_stopped(self) -> bool:
-        """Whether it is certain that no container on this node uses the group's data."""
-        local_slots = self.deployment.local_slots
-        if self.engine_away_since() is not None or not local_slots.have_stopped(self.data_slots):
-            return False
-        return (local_slots.containers().keys() & local_slots.paused(self.state)).isdisjoint(self.slots)
-
-    # Snapshots of the live data
-
-    def next_position(self, term: Term) -> Position:
-        taken = (snapshot.position.sequence + 1 for snapshot in self.store.snapshots if snapshot.position.term == term)
-        return Position(term, max((self.record.minimum if self.record.term == term else 0, *taken)))
-
-    def take_snapshot(
-        self,
-        term: Term,
-        done: Callable[[Position], None],
-        kept_for: str = "",
-        *,
-        is_routine: bool = False,
-        may_use_reserve: bool = False,
-        taken_s: float = 0.0,
-    ) -> None:
-        """Take the next snapshot of ``term`` if the store is ready for it. With ``kept_for``, it is never thinned.
-
-        ``taken_s``: its date, if the data is older than the present.
-        """
-        taken_s = taken_s or float(self.here.clock.wall_s())
-        position = self.next_position(term)
-        earlier = (snapshot.ancestors for snapshot in self.store.snapshots if snapshot.position.term == term)
-        ancestors = self.record.ancestors if self.record.term == term else next(earlier, ())
-        snapshot = Snapshot(position, ancestors, taken_s, kept_for and self.here.node, kept_for)
-        versions = self.saved.versions if self.voter.live is not None else ()
-        note = note_of(replace(snapshot, sources=self.sources, monotonic_s=float(self.now), versions=versions))
-        began_at = self.now
-
-        def taken() -> None:
-            self.writes.note_written(began_at)
-            done(position)
-
-        self.store.change(TakeSnapshot(self.saved.store, snapshot.name, note, is_routine, may_use_reserve), taken)

@@ -18,7 +18,7 @@ from gary.model.identity import NodeId
 
 def is_routine(group: Participant, sender: NodeId, report: Report) -> bool:
     """Whether ``report`` has no news, except a higher minimum or a newer copy. Call it before noting the report."""
-    last = group.report_of(sender, since=group.now - WAIT_S)
+    last = group.peers.report_of(sender, since=group.now - WAIT_S)
     if last is None or not group.is_steady:
         return False
     if group.voter.is_home:

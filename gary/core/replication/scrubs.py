@@ -48,7 +48,7 @@ class Scrubs:
 
     def needed(self) -> set[Position]:
         """Return the snapshots from the last takeover, for as long as the new home's data may be damaged."""
-        group, report = self._group, self._group.report_of(self._group.record.home)
+        group, report = self._group, self._group.peers.report_of(self._group.record.home)
         if group.voter.is_home:
             return set() if group.unverified_start is None else {group.unverified_start}
         if report is not None and not report.scrub.is_damaged:
@@ -71,7 +71,7 @@ class Scrubs:
             self._check_newest(store.contents, store.newest)
 
     def _check_newest(self, contents: StoreContents, newest: Position) -> None:
-        group, asked = self._group, self._group.awaited_scrub
+        group, asked = self._group, self._group.peers.awaited_scrub
         start = group.unverified_start
         is_home_up = group.record.home == group.here.node or group.record.home in group.here.cluster.alive
         self._has_seen_home |= is_home_up  # An agent that has just started knows no live nodes.

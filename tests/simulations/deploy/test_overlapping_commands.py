@@ -15,7 +15,7 @@ from tests.simulations.support import app, cluster_of
 @pytest.mark.parametrize("stage", ["copying", "stopped", "handed over", "arrived"])
 def test_a_move_ends_when_a_deploy_turns_replication_off(stage):
     world, home, (target, _) = settled()
-    cluster, handover = world.cluster, group_on(home).home.hand_over(target.node)
+    cluster, handover = world.cluster, group_on(home).home.operations.hand_over(target.node)
     reached = {
         "copying": lambda: True,
         "stopped": lambda: handover.stops_services,

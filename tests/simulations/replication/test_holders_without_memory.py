@@ -16,7 +16,7 @@ pytestmark = pytest.mark.long
 
 def crowded(settings=FAILS_OVER):
     hosts = SmallHosts().crowded(1, neighbour_mib=600, **settings | {"replicate": RARELY})
-    group_on(hosts.first).home.hold_snapshot()
+    group_on(hosts.first).home.operations.hold_snapshot()
     hosts.cluster.run(3.0)
     return hosts
 

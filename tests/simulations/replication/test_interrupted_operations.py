@@ -44,7 +44,7 @@ class Scene(World):
         self._snapshot()
 
     def _snapshot(self) -> str:
-        group(self.home).home.hold_snapshot()
+        group(self.home).home.operations.hold_snapshot()
         self.cluster.run(2.0)
         return max(self.ask("snapshots").item["snapshots"], key=lambda row: row["taken_at"])["id"]
 
@@ -53,8 +53,8 @@ class Scene(World):
 
     def reach(self, phase: Phase) -> None:
         home = group(self.home).home
-        assert self.cluster.run_until(lambda: home.is_operating, 45.0, 0.005)
-        self.operation = home.operation
+        assert self.cluster.run_until(lambda: home.operations.is_running, 45.0, 0.005)
+        self.operation = home.operations.current
         assert self.cluster.run_until(lambda: self.operation.phase >= phase, 30.0, 0.001)
         assert self.operation.phase is phase
 
@@ -114,7 +114,7 @@ def snapshot_restore(it: Scene) -> None:
 def restored_import(it: Scene) -> None:
     local = group(it.home).local
     it.home.data.contents[local.mounts[0].name] = (FROM_BACKUP,)
-    operation = group(it.home).home.import_restored(local.owner, local.mounts)
+    operation = group(it.home).home.operations.import_restored(local.owner, local.mounts)
 
     def store_kept_state() -> None:
         if operation.unstored is not None:
@@ -140,7 +140,7 @@ def cancel_command(it: Scene) -> None:
 
 def other_operation(it: Scene) -> None:
     with pytest.raises(CommandError):
-        group(it.home).home.hand_over(it.bystander.node)
+        group(it.home).home.operations.hand_over(it.bystander.node)
 
 
 def agent_restart(it: Scene) -> None:

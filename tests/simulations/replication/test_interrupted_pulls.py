@@ -69,9 +69,9 @@ def test_a_holder_stops_reporting_a_blocked_port_while_its_long_copy_runs(monkey
     monkeypatch.setattr(world.cluster.transfer_service.stores, "incremental_pull_s", 60.0)
     holder = next(host for host in world.cluster.hosts if host is not home)
     home.fails_transfers = True
-    assert world.cluster.run_until(lambda: bool(group_on(holder).local.problem()), 15.0)
+    assert world.cluster.run_until(lambda: bool(group_on(holder).local.host.problem()), 15.0)
     home.fails_transfers = False
-    assert world.cluster.run_until(lambda: not group_on(holder).local.problem(), 15.0)
+    assert world.cluster.run_until(lambda: not group_on(holder).local.host.problem(), 15.0)
     assert group_on(holder).local.store.running is PullSnapshot
 
 
@@ -83,7 +83,7 @@ def test_lost_connections_do_not_turn_an_increment_into_a_whole_copy() -> None:
     )
     holder = next(host for host in world.cluster.hosts if host is not home)
     home.fails_transfers = True
-    assert world.cluster.run_until(lambda: bool(group_on(holder).local.problem()), 15.0)
+    assert world.cluster.run_until(lambda: bool(group_on(holder).local.host.problem()), 15.0)
     world.cluster.run(5.0)  # Three attempts fail.
     home.fails_transfers = False
     world.cluster.run(20.0)

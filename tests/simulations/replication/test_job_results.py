@@ -102,7 +102,7 @@ def test_a_migration_whose_result_is_lost_runs_again_when_the_service_is_back(re
 def test_planned_work_does_not_repeat_a_migration(event):
     it = Migration()
     if event == "move":
-        group_on(it.home).home.hand_over(it.others[0].node)
+        group_on(it.home).home.operations.hand_over(it.others[0].node)
     elif event == "restart":
         it.cluster.restart(it.home)
     else:

@@ -19,7 +19,7 @@ RARELY = Replicate(every_s=600.0, max_data_loss_s=1800.0)
 def settled(count=3, partition=Partition.FAILOVER):
     """Return a cluster in which no regular snapshot is due, the home, and the other hosts."""
     world, home = with_copies(count, partition, RARELY)
-    group_on(home).home.hold_snapshot()  # The first snapshot is from before the service started.
+    group_on(home).home.operations.hold_snapshot()  # The first snapshot is from before the service started.
     world.cluster.run(3.0)
     return world, home, [host for host in world.cluster.hosts if host is not home]
 

@@ -140,7 +140,7 @@ def test_abandoned_data_waits_for_a_holder_that_is_down_if_it_does_not_fit_on_th
     cluster.run(10.0)
     number = cluster.post(home, "leave", {"abandon_data": True, "timeout_s": 120})
     cluster.run(1.0)
-    (move,) = filter(None, (group.home.move for group in home.agent.here.replicator.all_groups()))
+    (move,) = filter(None, (group.home.operations.move for group in home.agent.here.replicator.all_groups()))
     if has_failed:
         move.cancel("no space left on device")
     cluster.run(40.0)
@@ -154,6 +154,6 @@ def test_abandoned_data_waits_for_a_holder_that_is_down_if_it_does_not_fit_on_th
 def test_abandoned_data_continues_from_a_copy_if_the_handover_fails():
     world, home, _ = settled(6, Partition.HOLD)
     world.cluster.post(home, "leave", {"abandon_data": True})
-    assert world.cluster.run_until(lambda: group_on(home).home.move, 1.0, 0.001)
-    group_on(home).home.move.cancel("no space left on device")
+    assert world.cluster.run_until(lambda: group_on(home).home.operations.move, 1.0, 0.001)
+    group_on(home).home.operations.move.cancel("no space left on device")
     assert writers(world.until_served(30.0, but=home))[0] == home.name

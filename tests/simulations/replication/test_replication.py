@@ -98,7 +98,7 @@ def test_heal_takes_over_on_the_last_host():
 def test_a_handover_reaches_a_node_that_has_no_copy_yet(partition):
     world, old = with_copies(4, partition)
     (target,) = (host for host in world.cluster.hosts if host not in world.holders())
-    handover = group_on(old).home.hand_over(target.node)
+    handover = group_on(old).home.operations.hand_over(target.node)
     assert world.cluster.run_until(lambda: old not in world.serving(), 30.0), handover
     assert world.until_served(5.0) is target
     assert writers(target) == [old.name, target.name]
@@ -112,7 +112,7 @@ def test_a_handover_reaches_a_node_that_has_no_copy_yet(partition):
 def test_only_the_target_of_a_move_pulls_while_the_service_is_stopped():
     world, old = with_copies()
     target, other = (host for host in world.cluster.hosts if host is not old)
-    handover = group_on(old).home.hand_over(target.node)
+    handover = group_on(old).home.operations.hand_over(target.node)
     assert world.cluster.run_until(lambda: handover.step == "sending the final snapshot", 30.0, step_s=0.01)
     world.cluster.run(0.3)
     offered, final = group_on(old).transfers.offered, handover.final
@@ -181,7 +181,7 @@ def test_a_witness_votes_if_there_is_only_one_holder():
 @pytest.mark.long
 def test_a_restore_keeps_the_present_state():
     world, home = with_copies()
-    restoration = group_on(home).home.restore(group_on(home).local.store.snapshots[0].position, home.node)
+    restoration = group_on(home).home.operations.restore(group_on(home).local.store.snapshots[0].position, home.node)
     assert world.cluster.run_until(lambda: restoration.is_over, 20.0)
     assert world.until_served(10.0) is home
     world.cluster.run(240.0)

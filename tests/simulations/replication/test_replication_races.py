@@ -209,7 +209,7 @@ def test_a_home_that_learns_of_its_term_while_it_keeps_unknown_data_can_still_mo
     world, old = with_copies(partition=Partition.HOLD)
     home = next(host for host in world.cluster.hosts if host is not old)
     copy = home.storage.copy()
-    group_on(old).home.hand_over(home.node)
+    group_on(old).home.operations.hand_over(home.node)
     assert world.until_served(but=old) is home
     record = group_on(home).local.record
     world.cluster.cut(home)
@@ -221,7 +221,7 @@ def test_a_home_that_learns_of_its_term_while_it_keeps_unknown_data_can_still_mo
     world.cluster.heal()
     assert world.until_served() is home
 
-    group_on(home).home.hand_over(old.node)
+    group_on(home).home.operations.hand_over(old.node)
     assert world.until_served(but=home) is old
     assert home.name in writers(old)
 
@@ -263,7 +263,7 @@ def test_a_new_home_removes_a_fence_that_its_restored_state_does_not_know():
     world.cluster.start(old)
     world.cluster.deploy(new, database(Partition.HOLD))
     world.cluster.run(30.0)
-    group_on(new).home.hand_over(old.node)
+    group_on(new).home.operations.hand_over(old.node)
     assert world.until_served(but=new) is old
 
 
@@ -332,7 +332,7 @@ def test_of_two_candidates_that_stand_at_the_same_time_one_wins_the_first_electi
     world, old = with_copies()
     others = [host for host in world.cluster.hosts if host is not old]
     old.fails_transfers = True  # Each holder then regards the other as unable, and does not wait for it.
-    assert world.cluster.run_until(lambda: all(group_on(host).local.problem() for host in others), 20.0)
+    assert world.cluster.run_until(lambda: all(group_on(host).local.host.problem() for host in others), 20.0)
     term = group_on(old).local.record.term
     world.cluster.kill(old)
     new = world.until_served(but=old)

@@ -264,7 +264,7 @@ def test_only_writes_that_a_restore_undid_on_a_destroyed_home_may_lose_their_las
 ) -> None:
     def restore(agent: Agent, now: float) -> list[Effect]:
         (group,) = agent.here.replicator.all_groups()
-        group.home.restore(group.local.store.snapshots[0].position, agent.node)
+        group.home.operations.restore(group.local.store.snapshots[0].position, agent.node)
         return agent.here.take_effects()
 
     def delete(agent: Agent, now: float) -> list[Effect]:

@@ -255,7 +255,7 @@ def _obstacle(here: CommandedNode, deployment: Deployment, request: OneOffReques
     if len(deployment.local_slots.one_offs.runs) >= RUNS_MAX:
         return f"{here.settings.name} already has {RUNS_MAX} one-off containers of {state.name}"
     groups = [group for group in here.replicator.groups(deployment.id).values() if {*slots} & {*group.local.slots}]
-    if any(map(state.data_moves.of, slots)) or any(group.home.is_operating for group in groups):
+    if any(map(state.data_moves.of, slots)) or any(group.home.operations.is_running for group in groups):
         return "its data is being moved or restored"
     if slots and unfinished(state):
         return "the application is being restored"

@@ -141,7 +141,9 @@ def _release_data(here: CommandedNode, command: Command[Progress]) -> dict[Group
     for group in here.replicator.all_groups():
         if group.local.voter.is_home and group.local.spec is not None and (holders := _holders_that_are_up(group)):
             holder = _successor(group) or holders[0]
-            handovers[group] = group.home.hand_over(holder) if group.local.saved.stage is LiveStage.READY else None
+            handovers[group] = (
+                group.home.operations.hand_over(holder) if group.local.saved.stage is LiveStage.READY else None
+            )
     for deployment in applications:
         moving = {slot for g in handovers if g.local.deployment is deployment for slot in g.local.slots}
         _abandon(here, deployment, set(slots_with_data_on(deployment, here.node)) - moving)
@@ -171,7 +173,7 @@ def _abandon_failed_handovers(
         if handover is not None and _waits_in_vain(group, handover):
             if holder != handover.target:
                 handover.cancel(f"{local.name(holder)} takes over instead")
-                handovers[group] = group.home.hand_over(holder)
+                handovers[group] = group.home.operations.hand_over(holder)
                 continue
             handover.copy_last_writes()
         error = "its data is not ready on this node" if handover is None else _reason_to_abandon(group, handover)
@@ -186,7 +188,7 @@ def _abandon_failed_handovers(
 
 def _waits_in_vain(group: Group, move: RequestedHandover) -> bool:
     """Whether the services still run here only because the target cannot start them."""
-    local, report = group.local, group.local.report_of(move.target)
+    local, report = group.local, group.local.peers.report_of(move.target)
     has_waited = report is not None and report.newest and local.now >= move.began_at + HOLDER_WAIT_S
     is_waiting = not (move.is_over or move.stops_services)
     return bool(has_waited) and is_waiting and local.fitness(move.target).grade is Grade.UNABLE
@@ -252,7 +254,9 @@ def _name(group: Group) -> str:
 def _holders_that_are_up(group: Group) -> list[NodeId]:
     """Return the best holder first, and then those that are not ready to take over yet."""
     local = group.local
-    up = {node: local.report_of(node) for node in sorted(local.record.holders) if node in local.here.cluster.alive}
+    up = {
+        node: local.peers.report_of(node) for node in sorted(local.record.holders) if node in local.here.cluster.alive
+    }
     usable = (node for node, report in up.items() if report is None or report.newest or not report.problem)
     return list(dict.fromkeys(filter(None, (best_holder(local), *usable))))
 

@@ -49,7 +49,7 @@ def begin_handover(here: CommandedNode, group: Group, to: NodeId, *, is_dry_run:
     if not targets:
         raise _refused(group, reason_for_no_target(local.here, refusals))
     target = min(targets, key=partial(_rank, group))
-    return _row(group, target, None if is_dry_run else group.home.hand_over(target))
+    return _row(group, target, None if is_dry_run else group.home.operations.hand_over(target))
 
 
 def cancel_handover(group: Group) -> MoveRow:
@@ -78,7 +78,7 @@ def handover_rows(json: GroupJson, surveys: Sequence[Survey]) -> list[MoveRow]:
 
 
 def _running(group: Group) -> RequestedHandover | None:
-    move = group.home.move
+    move = group.home.operations.move
     return None if move is None or move.is_over else move
 
 
@@ -99,7 +99,7 @@ def _reason_not_to_begin(here: CommandedNode, group: Group) -> str:
 def _rank(group: Group, node: NodeId) -> tuple[Grade, bool, bool]:
     """Rank a target, lower first. Of equally fit ones, holders come first: they need only the latest changes."""
     local = group.local
-    report = local.report_of(node) if node in local.record.holders else None
+    report = local.peers.report_of(node) if node in local.record.holders else None
     # Only a holder fetches the images, so the report of a mere voter would make it look unable.
     fitness = local.fitness(node) if report else assess(local.here, local.state, local.slots, node)
     is_declined = node in group.home.recruiting.declined.reasons
@@ -109,7 +109,7 @@ def _rank(group: Group, node: NodeId) -> tuple[Grade, bool, bool]:
 
 def _row(group: Group, target: NodeId, handover: RequestedHandover | None) -> MoveRow:
     local, snapshots = group.local, group.local.store.snapshots
-    report = local.report_of(target) if target in local.record.holders else None
+    report = local.peers.report_of(target) if target in local.record.holders else None
     return {
         "id": "" if handover is None else operation_id(group, MOVE, handover),
         "kind": MOVE,

@@ -149,6 +149,7 @@ def own_report(group: Group) -> MemberReport:
     local, is_home = group.local, group.local.voter.is_home
     is_running, failing = _health(group)
     contents, starts = local.store.contents or StoreContents(""), local.saved.job_starts
+    errors = local.host.problem(), *local.store.errors.values(), contents.size_error
     return MemberReport(
         local.record,
         _snapshots(group),
@@ -160,8 +161,8 @@ def own_report(group: Group) -> MemberReport:
         lacks_only_space=group.lacks_only_space(),
         is_running=is_running,
         failing=failing,
-        errors=list(dict.fromkeys(filter(None, (local.problem(), *local.store.errors.values(), contents.size_error)))),
-        obstacle=local.obstacle(),
+        errors=list(dict.fromkeys(filter(None, errors))),
+        obstacle=local.host.obstacle(),
         waiting=group.candidacy.waiting or group.home.resignation.waiting,
         awaits_home=local.voter.awaits_home,
         pulled_bytes=group.transfers.last_bytes,
@@ -178,7 +179,7 @@ def own_report(group: Group) -> MemberReport:
         unordered_remedy=contents.unordered_remedy,
         versions=dict(local.saved.versions) if is_home else {},
         may_home_serve=_may_home_serve(group),
-        awaits_grants=is_home and group.lease.awaits_grants and not local.state_failure and not group.home.failure(),
+        awaits_grants=is_home and group.lease.awaits_grants and not (local.host.state_failure or group.home.failure()),
         written_bytes_per_day=local.store.load.written_bytes_per_day(local.now),
         slow_sync_ms=local.store.load.slow_sync_ms(local.now),
         without_mounts=_without_mounts(group) if is_home else [],
@@ -204,7 +205,7 @@ def _may_home_serve(group: Group) -> bool:
     local, cluster, home = group.local, group.local.here.cluster, group.local.record.home
     if local.voter.is_home:
         is_open = group.lease.is_held or not local.saved.is_fenced
-        return local.is_running() and is_open and not group.home.data_failure()
+        return local.host.is_running() and is_open and not local.host.data_failure()
     may_have_lease = len(local.record.all_voters) > 1 and local.now < local.wait.leases_end_at
     if home in cluster.alive:
         return may_have_lease or home != local.here.node
@@ -259,9 +260,9 @@ def _operations(group: Group) -> list[OperationProgress]:
         return OperationProgress(id, kind, target, operation.step, operation.is_over, operation.error, **more)
 
     node, found = group.local.here.node, []
-    if (move := group.home.move) is not None:
+    if (move := group.home.operations.move) is not None:
         found.append(progress(MOVE, move, move.target, has_stopped=move.phase >= Phase.STOPPING))
-    if (restore := group.home.snapshot_restore) is not None:
+    if (restore := group.home.operations.snapshot_restore) is not None:
         found.append(progress(RESTORE, restore, restore.node, kept=short_id(restore.kept) if restore.kept else ""))
     if (promotion := group.candidacy.promotion) is not None:
         found.append(progress(PROMOTION, promotion, node))

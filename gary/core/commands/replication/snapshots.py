@@ -159,7 +159,7 @@ async def go_back(here: CommandedNode, command: Command, deployment: Deployment)
     if unfinished(deployment.state) or here.backups.is_saving(deployment.id):
         message = "a backup of the application is being made or restored"
         raise CommandError(ErrorCode.CONFLICT, message, "try again when that has ended")
-    restoration = group.home.restore(position, command["source"])
+    restoration = group.home.operations.restore(position, command["source"])
     group.local.tell("an operator has asked to go back to a snapshot")
     row: RestorePoint = command["reply"]
     return {**row, "id": operation_id(group, RESTORE, restoration), "step": "running"}

@@ -160,7 +160,7 @@ class Candidacy:
             is_confirmed = group.record.term.is_provisional and group.now >= self._alone_at + ISOLATED_S
             if is_confirmed or may_overrule(group.voter, self._overruled):
                 self._force()
-            elif group.highest_term() > group.record.term and len(group.record.all_voters) > 1 and not has_failed:
+            elif group.peers.highest_term() > group.record.term and len(group.record.all_voters) > 1 and not has_failed:
                 self._run_election(accepts_loss=False)
             else:
                 self.election = None
@@ -213,7 +213,7 @@ class Candidacy:
             and here.node in record.nodes
             and len(record.all_voters) == 1
         )
-        if may_heal and not is_down and group.home_intent is Intent.HAS_RESIGNED:
+        if may_heal and not is_down and group.peers.home_intent is Intent.HAS_RESIGNED:
             return True
         if not may_heal or not is_down or not group.is_due(group.wait.ends_at):
             return None
@@ -234,7 +234,7 @@ class Candidacy:
             responsible = record.successor or record.home
             if responsible in here.cluster.alive or not group.is_due(here.cluster.missing_since(responsible) + WAIT_S):
                 return False
-        last, heard_at = group.reports.get(record.home, (None, 0.0))
+        last, heard_at = group.peers.reports.get(record.home, (None, 0.0))
         is_restarting = last is not None and last.is_restarting and record.home in here.cluster.alive
         if is_restarting and not group.is_due(heard_at + RESTART_S):
             return False
@@ -242,7 +242,7 @@ class Candidacy:
         if (
             record.home in here.cluster.awaited
             and not record.successor
-            and group.home_intent is not Intent.HAS_RESIGNED
+            and group.peers.home_intent is not Intent.HAS_RESIGNED
         ):
             return False
         return group.wait.is_over_for(here.node, record, group.is_due)
@@ -261,7 +261,7 @@ class Candidacy:
         return STAGGER_S * sorted(grades, key=lambda node: grades[node]).index(here.node) + FAULTY_S * is_worse
 
     def _may_stand(self, node: NodeId) -> bool:
-        report = self._group.report_of(node, since=self._due_since or 0.0)
+        report = self._group.peers.report_of(node, since=self._due_since or 0.0)
         is_up = report is not None and not report.obstacle and node in self._group.here.cluster.alive
         return node == self._group.here.node or is_up
 
@@ -273,7 +273,7 @@ class Candidacy:
         if not self._has_newest_copy(is_known=is_successor) or self._due_since is None:
             return
         is_only_voter = group.record.all_voters == {group.here.node}
-        if (obstacle := group.obstacle()) and not is_only_voter:
+        if (obstacle := group.host.obstacle()) and not is_only_voter:
             self.election, self.waiting = None, f"{group.name(group.here.node)} cannot take over: {obstacle}"
         elif group.is_due(max(self._due_since + self._delay_s(), self._not_before)):
             if is_forced:
@@ -294,7 +294,7 @@ class Candidacy:
         group = self._group
         if group.voter.live is None and not self._has_newest_copy(is_known=False):
             promotion.note_step("fetching the newest copy")
-            if error := group.problem():
+            if error := group.host.problem():
                 group.store.forget_failure(PullSnapshot)
                 promotion.end(error)
         elif group.voter.is_deposed:
@@ -323,7 +323,9 @@ class Candidacy:
             self._asked_at = group.now
             group.send(others, Kind.QUERY)
             group.wake(group.now + RENEW_S)
-        reports = {node: group.report_of(node, since=max(self._due_since, group.now - 3 * RENEW_S)) for node in others}
+        reports = {
+            node: group.peers.report_of(node, since=max(self._due_since, group.now - 3 * RENEW_S)) for node in others
+        }
         if not is_known and None in reports.values() and not group.is_due(self._due_since + SURVEY_S):
             return False
         copies = [(report.newest, node) for node, report in reports.items() if report and report.newest]
@@ -334,7 +336,7 @@ class Candidacy:
 
     def _run_election(self, *, accepts_loss: bool) -> None:
         group, election, newest = self._group, self.election, self._group.store.newest
-        heard = max(group.highest_term(), group.voter.term)
+        heard = max(group.peers.highest_term(), group.voter.term)
         stands_with = group.record, copy_of(group.voter, newest)
         if election and (election.awaits_home, election.accepts_loss) != (group.voter.awaits_home, accepts_loss):
             election = None

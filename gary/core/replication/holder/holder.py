@@ -12,6 +12,7 @@ from gary.core.replication.failover.protocol import RENEW_S, WAIT_S, Term
 from gary.core.replication.failover.records import Intent, Kind, LiveStage
 from gary.core.replication.holder.candidacy import Candidacy
 from gary.core.replication.lease_renewal import Lease
+from gary.core.replication.live_snapshots import take_snapshot
 from gary.core.replication.participant import Participant
 from gary.core.replication.transfers import Transfers
 from gary.model.identity import NodeId
@@ -42,7 +43,11 @@ class Holder:
         group, record = self._group, self._group.record
         if group.here.node not in record.holders or record.is_ended:
             return False
-        if group.home_intent is not Intent.STAYS or group.awaited_scrub or record.home not in group.here.cluster.alive:
+        if (
+            group.peers.home_intent is not Intent.STAYS
+            or group.peers.awaited_scrub
+            or record.home not in group.here.cluster.alive
+        ):
             return True
         # One late renewal is common. Half of the wait still leaves time to check this host before an election.
         is_late = group.here.node in record.all_voters and not group.has_recent_grant()
@@ -66,9 +71,9 @@ class Holder:
         # One list of containers may lack one that runs. Discarding the data looks again, so the fence waits for that.
         if saved.is_fenced and (not store.has_live_data or group.writes.error):
             self._lease.remove()
-        is_unknown = store.has_live_data and group.has_stopped()
+        is_unknown = store.has_live_data and group.host.has_stopped()
         was_refused = DiscardLiveData in store.errors and not store.is_busy and not group.record.is_ended
-        if saved.stage is LiveStage.RELEASED and was_refused and group.is_running():
+        if saved.stage is LiveStage.RELEASED and was_refused and group.host.is_running():
             group.save(stages.note_still_used(saved))
         elif saved.stage is LiveStage.RELEASED and store.contents is not None:
             store.change(DiscardLiveData(saved.store), lambda: group.save(stages.note_discarded(group.saved)))
@@ -80,12 +85,12 @@ class Holder:
         group, home = self._group, self._group.record.home
         # The agent's state may be from before this node became the home. The former home would then answer with that
         # term, which the document lacks if the application has been removed since.
-        if home != group.here.node and home not in group.reports and not group.is_due(self._started_at + WAIT_S):
+        if home != group.here.node and home not in group.peers.reports and not group.is_due(self._started_at + WAIT_S):
             self._ask([home])
             return
         # The agent has no record of these writes, so the snapshot gets a term that no election uses.
         term, reason = Term(0, group.here.node, 0, group.here.node), "data from before the agent's state was lost"
-        group.take_snapshot(term, lambda _: group.save(stages.note_unknown_data_kept(group.saved)), reason)
+        take_snapshot(group, term, lambda _: group.save(stages.note_unknown_data_kept(group.saved)), reason)
 
     def _ask(self, nodes: Collection[NodeId]) -> None:
         """Request a report from ``nodes``, at most once in each renewal interval."""
@@ -98,7 +103,7 @@ class Holder:
     def _copy(self) -> None:
         group, record = self._group, self._group.record
         source = self._source()
-        report = group.report_of(source, since=group.now - WAIT_S)
+        report = group.peers.report_of(source, since=group.now - WAIT_S)
         # A copy of an earlier term is below the minimum, so it is not worth a transfer.
         if self.keeps_copies and report is not None and report.newest is not None and report.newest.term == record.term:
             if group.store.newest is None or group.store.newest < report.newest:
@@ -109,7 +114,7 @@ class Holder:
             group.store.forget_failure(PullSnapshot)  # The source's disk has failed, and not this one.
         is_asked = self.keeps_copies or (group.here.node in record.holders and not record.is_ended)
         # The home chooses holders and successors by this status, and may not ask again for a long time.
-        if (status := group.problem() or group.obstacle()) != self._reported and is_asked:
+        if (status := group.host.problem() or group.host.obstacle()) != self._reported and is_asked:
             self._reported = status
             group.send({record.home}, Kind.REPLY)
 
@@ -120,13 +125,15 @@ class Holder:
             return record.home
         # Even an idle home reports once in each interval. A longer silence means that the path to it is broken, or that
         # this node's record is outdated. The replies correct that, which a group that the spec lacks needs to end.
-        _, heard_at = group.reports.get(record.home, (None, self._started_at))
+        _, heard_at = group.peers.reports.get(record.home, (None, self._started_at))
         every_s = (Replicate() if spec is None else spec.settings).every_s
         if self._transfers.is_resuming(record.home) or not group.is_due(heard_at + every_s + 4 * RENEW_S):
             return record.home
         others = [node for node in sorted(record.holders - {group.here.node}) if node in group.here.cluster.alive]
         self._ask([*others, record.home])
-        copies = [(r.newest, node) for node in others if (r := group.report_of(node, group.now - WAIT_S)) and r.newest]
+        copies = [
+            (r.newest, node) for node in others if (r := group.peers.report_of(node, group.now - WAIT_S)) and r.newest
+        ]
         return max(copies)[1] if copies else record.home
 
     def _remind_successor(self) -> None:

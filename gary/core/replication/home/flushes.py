@@ -24,11 +24,13 @@ class Flush(SnapshotHold):
 
     def check(self, group: Participant) -> None:
         holders = group.record.holders
-        reports = [report for node in holders if node in group.here.cluster.alive and (report := group.report_of(node))]
+        reports = [
+            report for node in holders if node in group.here.cluster.alive and (report := group.peers.report_of(node))
+        ]
         copies = (r.newest for r in reports if r.newest is not None and r.newest.term == group.record.term)
         if not holders or (self.position is not None and any(copy >= self.position for copy in copies)):
             self.end()
         elif group.store.contents is not None and not all(report.problem for report in reports):
             self.possible_at = group.now
         elif group.is_due(self.possible_at + self.patience_s):
-            self.end(group.problem() or "no holder can take a copy")
+            self.end(group.host.problem() or "no holder can take a copy")

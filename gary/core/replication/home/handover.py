@@ -93,7 +93,7 @@ class Handover(HomeOperation):
     @property
     def pauses_snapshots(self) -> bool:
         """Whether regular snapshots would only delay the final one. Without their engine, the services keep writing."""
-        return self.stops_services and (self.is_complete or not self._group.host_obstacle())
+        return self.stops_services and (self.is_complete or not self._group.host.container_obstacle())
 
     @property
     def final(self) -> Position | None:
@@ -124,7 +124,7 @@ class Handover(HomeOperation):
         self._group.wake(self._group.now)
 
     def _send_last_writes(self) -> None:
-        if self.phase is Phase.STOPPING and self._group.has_stopped():
+        if self.phase is Phase.STOPPING and self._group.host.has_stopped():
             self.phase, self.step, self.is_complete = Phase.FINAL_SNAPSHOT, "sending the final snapshot", True
             self._ask_for_snapshot()
         if self._is_overdue():
@@ -145,8 +145,8 @@ class Handover(HomeOperation):
 
     def _release_to(self, target: NodeId) -> None:
         """Give up the live data, if ``target`` has the final snapshot and nothing can change that any more."""
-        group, final, report = self._group, self.final, self._group.report_of(target)
-        is_settled = group.has_stopped() and group.is_durable and not group.store.is_busy
+        group, final, report = self._group, self.final, self._group.peers.report_of(target)
+        is_settled = group.host.has_stopped() and group.is_durable and not group.store.is_busy
         is_ready = target in group.record.holders and may_succeed(group, target)
         if is_settled and is_ready and final is not None and report is not None and report.newest == final:
             self._release(target, final)
@@ -205,7 +205,7 @@ class RequestedHandover(Handover):
     @property
     def is_copied(self) -> bool:
         """Whether the target has every write."""
-        report = self._group.report_of(self.target)
+        report = self._group.peers.report_of(self.target)
         return report is not None and self.final is not None and report.newest == self.final
 
     def _finish(self) -> None:
@@ -230,7 +230,7 @@ class RequestedHandover(Handover):
         return STOPPED_FOR_MOVE
 
     def _reason_to_give_up(self) -> str:
-        group, report = self._group, self._group.report_of(self.target, since=self.began_at)
+        group, report = self._group, self._group.peers.report_of(self.target, since=self.began_at)
         if error := group.store.errors.get(TakeSnapshot) or (self.hold and self.hold.error):
             return error
         if self.target not in group.here.cluster.alive:
@@ -242,7 +242,7 @@ class RequestedHandover(Handover):
 
     def _catch_up(self) -> bool:
         group, hold, name = self._group, self.hold, self._group.name(self.target)
-        report = group.report_of(self.target, since=self.began_at)
+        report = group.peers.report_of(self.target, since=self.began_at)
         if hold is None:
             self.step = f"copying the data to {name}"
             self._ask_for_snapshot()
@@ -283,7 +283,7 @@ class Shutdown(Handover):
         if record.minimum < final.sequence:  # If the agent exits too early, no node starts without the last writes.
             group.save_voter(revise(group.voter, replace(record, minimum=final.sequence)))
             group.send(record.nodes, Kind.QUERY)
-        reports = (group.report_of(node) for node in record.holders if node in group.here.cluster.alive)
+        reports = (group.peers.report_of(node) for node in record.holders if node in group.here.cluster.alive)
         if self.target:
             self._release_to(self.target)
         elif all(report is not None and (report.newest == final or report.problem) for report in reports):
@@ -292,7 +292,7 @@ class Shutdown(Handover):
 
     def _report_outage(self, final: Position) -> None:
         group, holders = self._group, sorted(self._group.record.holders)
-        copies = [group.name(n) for n in holders if (report := group.report_of(n)) and report.newest == final]
+        copies = [group.name(n) for n in holders if (report := group.peers.report_of(n)) and report.newest == final]
         obstacles = "".join(f"; {group.name(n)}: {reason}" for n in holders if (reason := group.fitness(n).reason))
         hosts = ", ".join(copies) or "this host only"
         group.tell(f"stopped without a handover; the last writes are on {hosts}{obstacles}")

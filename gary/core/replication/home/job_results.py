@@ -167,7 +167,7 @@ class JobResults:
 
     def _forget_removed_runs(self) -> None:
         group = self._group
-        if group.saved.job_terms and group.engine_away_since() is None:
+        if group.saved.job_terms and group.host.engine_away_since() is None:
             runs = set(map(run_id, group.here.engines.containers(group.deployment.id)))
             self._requests = {run: request for run, request in self._requests.items() if run in runs}
             group.save(replace(group.saved, job_terms=tuple(each for each in group.saved.job_terms if each[0] in runs)))
@@ -189,7 +189,7 @@ class JobResults:
         if known is None and (is_full or TakeSnapshot in group.store.errors):
             self._answer(node, number, Kind.STALLED)
             return
-        flush = self._home.flush(math.inf) if known is None else known[0]
+        flush = self._home.holds.flush(math.inf) if known is None else known[0]
         self._flushes[node, number] = flush, group.now
         self._answer(node, number, Kind.STALLED if group.now >= flush.possible_at + PATIENCE_S else Kind.REPLY)
 

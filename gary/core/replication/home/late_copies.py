@@ -56,7 +56,7 @@ class LateCopies:
         """Return the age of each holder's copy, as far as this node is the home and knows it."""
         group, ages = self._group, {}
         for node in sorted(group.record.holders) if group.voter.is_home else ():
-            report = group.report_of(node)
+            report = group.peers.report_of(node)
             if report is not None and group.store.find(report.newest) is not None:
                 ages[node] = group.store.age_s(report.newest)
         return ages

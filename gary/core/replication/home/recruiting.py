@@ -84,7 +84,7 @@ class Recruiting:
     @property
     def is_copying_to_other_zone(self) -> bool:
         group, search = self._group, self._holder_search
-        report = group.report_of(search.newcomer, search.chosen_at)
+        report = group.peers.report_of(search.newcomer, search.chosen_at)
         return group.voter.is_home and search.newcomer in group.record.holders and not (report and report.newest)
 
     def advance(self, leased: Record | None, target: NodeId) -> None:
@@ -92,7 +92,7 @@ class Recruiting:
         group, spec, alive = self._group, self._group.spec, self._group.here.cluster.alive
         down = () if leased is None else (node for node in group.record.all_voters if node not in alive)
         self._down_since = {node: self._down_since.get(node, group.now) for node in sorted(down)}
-        if not group.record.has_half(group.record.all_voters - group.unwritable_voters()):
+        if not group.record.has_half(group.record.all_voters - group.peers.unwritable_voters()):
             return  # They could not store a new record, and so would grant no more leases.
         lost = self._lost()
         if spec is not None:
@@ -108,7 +108,7 @@ class Recruiting:
             self.witness = ""
         if leased is not None:
             voter = change_voters(group.voter, leased, wanted)
-            able = [node for node in voter.record.all_voters - group.unwritable_voters(wanted) if node in alive]
+            able = [node for node in voter.record.all_voters - group.peers.unwritable_voters(wanted) if node in alive]
             if voter.record.has_half(able):  # Otherwise no lease would follow, and a change cannot be taken back.
                 group.save_voter(voter)
 
@@ -116,7 +116,7 @@ class Recruiting:
         group, cluster, lost = self._group, self._group.here.cluster, set()
         self._failing_since = {node: at for node, at in self._failing_since.items() if node in group.record.nodes}
         for node in sorted(group.record.nodes - {group.here.node}):
-            report, room = group.report_of(node), cluster.advertised(node)
+            report, room = group.peers.report_of(node), cluster.advertised(node)
             services = services_of(group.state, group.slots).values() if node in group.record.holders else ()
             is_unsuitable = room is not None and not all(is_suitable(s, room, is_running_there=True) for s in services)
             if node in cluster.left or node in cluster.expelled:
@@ -136,7 +136,9 @@ class Recruiting:
 
     def _holders(self, copies: int, lost: set[NodeId], target: NodeId) -> frozenset[NodeId]:
         group, record, cluster = self._group, self._group.record, self._group.here.cluster
-        reports = {node: report for node in sorted(record.holders) if (report := group.report_of(node)) is not None}
+        reports = {
+            node: report for node in sorted(record.holders) if (report := group.peers.report_of(node)) is not None
+        }
         empty = {node for node, report in reports.items() if report.problem and report.newest is None}
         if not any(report.newest for report in reports.values()):  # A damaged copy may have what the home cannot read.
             empty -= {node for node, report in reports.items() if report.scrub.is_damaged}
@@ -195,7 +197,7 @@ class Recruiting:
         group, node = self._group, self._holder_search.newcomer
         if node not in complete:
             return True
-        report = group.report_of(node, self._holder_search.chosen_at)
+        report = group.peers.report_of(node, self._holder_search.chosen_at)
         worst = max(Grade.LIMITED, *(group.fitness(other).grade for other in complete - {node}))
         is_recent = report is not None and reaches_minimum(group.record, report.newest)
         return is_recent and group.fitness(node).grade <= worst
@@ -242,11 +244,13 @@ class Recruiting:
         current, members = record.voters[-1], live_members(group.state, group.deployment.view())
         leaving = group.here.cluster.left | set(filter(self._is_leaving, members))
         awaited = (node for node, since in self._down_since.items() if not group.is_due(since + VOTER_LOST_S))
-        known = {*filter(group.is_staying, (*current, *members)), *current.intersection(awaited)}
+        known = {*filter(group.peers.is_staying, (*current, *members)), *current.intersection(awaited)}
         usable = sorted(known - leaving - {home})
-        failing = lost | group.unwritable_voters(known)
+        failing = lost | group.peers.unwritable_voters(known)
         # A new holder joins the deployment within moments, so no witness is chosen in its place.
-        coming = [node for node in record.holders - lost - leaving if node not in usable and group.is_staying(node)]
+        coming = [
+            node for node in record.holders - lost - leaving if node not in usable and group.peers.is_staying(node)
+        ]
         zones, unsteady = group.here.cluster.zones, self._unsteady(usable, lost)
         choose = partial(
             choose_voters,
@@ -260,11 +264,13 @@ class Recruiting:
         )
         if len({home, *usable, *coming} - failing) >= VOTERS_MAX:
             self.witness = self._voter_in_other_zone([*usable, *sorted(coming)], choose)
-        elif not group.is_staying(self.witness) or self.witness in (*usable, *coming, *leaving):
+        elif not group.peers.is_staying(self.witness) or self.witness in (*usable, *coming, *leaving):
             self.witness = next((node for node in self._others() if node not in (*usable, *coming, *leaving)), "")
         if 1 + len(usable) < VOTERS_MIN:
             has_left = not (self.witness or coming or current.isdisjoint(leaving))
-            is_urgent = not record.has_half([home, *filter(group.is_staying, current)]) and group.is_staying(home)
+            is_urgent = not record.has_half(
+                [home, *filter(group.peers.is_staying, current)]
+            ) and group.peers.is_staying(home)
             if has_left or is_urgent or any(group.is_due(since + ALONE_S) for since in self._down_since.values()):
                 return frozenset({home})  # Two voters cannot fail over.
         if len(record.voters) > 1 or choose(usable) == current:
@@ -285,7 +291,11 @@ class Recruiting:
         group, zones, search = self._group, self._group.here.cluster.zones, self._voter_search
         if not zones.are_several or (zone := zones.with_more_than(VOTERS_PER_ZONE_MAX, choose(known))) is None:
             return ""
-        if search.newcomer not in known and group.is_staying(search.newcomer) and group.now < search.chosen_at + JOIN_S:
+        if (
+            search.newcomer not in known
+            and group.peers.is_staying(search.newcomer)
+            and group.now < search.chosen_at + JOIN_S
+        ):
             return search.newcomer
 
         def candidates() -> Iterator[NodeId]:
@@ -299,7 +309,9 @@ class Recruiting:
     def _answering(self, nodes: list[NodeId], current: frozenset[NodeId]) -> list[NodeId]:
         """Return the ``nodes`` that are voters or have just answered, and ask the others. Gossip learns deaths late."""
         group = self._group
-        silent = [node for node in nodes if node not in current and not group.report_of(node, group.now - RENEW_S)]
+        silent = [
+            node for node in nodes if node not in current and not group.peers.report_of(node, group.now - RENEW_S)
+        ]
         self._asked_at = {node: at for node, at in self._asked_at.items() if node in nodes}
         due = [node for node in silent if group.is_due(self._asked_at.get(node, -math.inf) + RENEW_S)]
         if due:
@@ -309,7 +321,7 @@ class Recruiting:
         return [node for node in nodes if node not in silent]
 
     def _is_leaving(self, node: NodeId) -> bool:
-        report, room = self._group.report_of(node), self._group.here.cluster.advertised(node)
+        report, room = self._group.peers.report_of(node), self._group.here.cluster.advertised(node)
         return report is not None and report.is_leaving and not (room and room.accepting)  # The report may be old.
 
     def _report(self, holders: frozenset[NodeId]) -> None:

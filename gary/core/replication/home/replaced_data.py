@@ -10,6 +10,7 @@ from __future__ import annotations
 from gary.core.io.snapshot_requests import TakeSnapshot
 from gary.core.replication.failover.protocol import Position
 from gary.core.replication.lease_renewal import Lease
+from gary.core.replication.live_snapshots import next_position
 from gary.core.replication.participant import Participant
 from gary.model.identity import NodeId
 
@@ -29,7 +30,7 @@ class ReplacedData:
     def note(self) -> None:
         """The live data has just been replaced. A snapshot that is being taken may still have the data before."""
         group = self._group
-        term, sequence = group.next_position(group.record.term)
+        term, sequence = next_position(group, group.record.term)
         self._noted, self._noted_at = Position(term, sequence + (group.store.running is TakeSnapshot)), group.now
         group.wake(group.now)
 
@@ -63,7 +64,7 @@ class ReplacedData:
 
     def _will_copy(self, holder: NodeId) -> bool:
         group = self._group
-        report, heard_at = group.reports.get(holder, (None, self._noted_at))
+        report, heard_at = group.peers.reports.get(holder, (None, self._noted_at))
         if holder not in group.here.cluster.alive or group.now >= max(heard_at, self._noted_at) + SILENCE_S:
             return False
         if report is not None and report.obstacle and report.newest and report.newest.term < group.record.term:

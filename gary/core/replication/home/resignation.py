@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable
-from typing import Protocol
 
 from gary.core.deployments.containers.outages import ENGINE_FAILOVER_S
 from gary.core.deployments.scheduling.grades import Fitness, Grade
@@ -30,9 +29,10 @@ from gary.core.replication.home.handover import (
     Handover,
     OnFailure,
 )
+from gary.core.replication.home.operation_queue import OperationQueue
 from gary.core.replication.home.successors import ranked_holders
 from gary.core.replication.lease_renewal import Lease
-from gary.core.replication.operations import AddHold, HomeOperation, Phase, SnapshotHold
+from gary.core.replication.operations import AddHold, Phase
 from gary.core.replication.participant import Participant
 from gary.model.identity import NodeId
 from gary.spec import Partition
@@ -54,32 +54,23 @@ NO_BETTER_HOLDER = "no holder would serve it better"
 NOT_REPLACEABLE = "no holder can take over until the home can stop the service"
 
 
-class ResigningHome(Protocol):
-    """The part of ``Home`` that a resignation uses."""
-
-    @property
-    def is_operating(self) -> bool: ...
-
-    def data_failure(self) -> str: ...
-
-    def add_hold(self, hold: SnapshotHold) -> None: ...
-
-    def cancel_operations(self, reason: str) -> None: ...
-
-    def interrupt_with(self, operation: HomeOperation) -> None: ...
-
-
 class Resignation:
     """Decides whether and when the home resigns. ``waiting``: why it keeps the group although it has a fault."""
 
     def __init__(
-        self, group: Participant, lease: Lease, home: ResigningHome, all_on_node: Callable[[], Iterable[Resignation]]
+        self,
+        group: Participant,
+        lease: Lease,
+        operations: OperationQueue,
+        add_hold: AddHold,
+        all_on_node: Callable[[], Iterable[Resignation]],
     ) -> None:
         self.waiting = ""
         self._all_on_node = all_on_node
         self._group = group
         self._lease = lease
-        self._home = home
+        self._operations = operations
+        self._add_hold = add_hold
         self._attempt: _Attempt | None = None
         self._faulty_since: float | None = None
         self._asked_at = self._ended_at = self._lacked_space_at = -math.inf
@@ -146,7 +137,7 @@ class Resignation:
     def fault(self) -> Fitness:
         """Return this home's fitness according to its checks. It needs no image or capacity for what runs."""
         group, here = self._group, self._group.here
-        obstacle = self._home.data_failure() or group.host_failure() or self._lease_error() or self._start_error()
+        obstacle = group.host.data_failure() or group.host.failure() or self._lease_error() or self._start_error()
         obstacle = obstacle or group.store.space_error or self._port_conflict()
         if not obstacle and not here.conditions.faults:
             return Fitness()
@@ -167,20 +158,23 @@ class Resignation:
 
     def is_engine_at_fault(self) -> bool:
         group = self._group
-        return bool(group.host_failure()) and not (group.state_failure or self._home.data_failure())
+        return bool(group.host.failure()) and not (group.host.state_failure or group.host.data_failure())
 
     def lacks_space(self) -> bool:
         """Whether the agent or the services cannot write, although the data is intact."""
-        return bool(self._group.state_failure or self._group.store.space_error) and not self._home.data_failure()
+        return (
+            bool(self._group.host.state_failure or self._group.store.space_error)
+            and not self._group.host.data_failure()
+        )
 
     def has_lost_data(self) -> bool:
         """Whether the home cannot take another snapshot."""
-        has_failed = bool(self._home.data_failure() or self._start_error())
+        has_failed = bool(self._group.host.data_failure() or self._start_error())
         return bool(self._group.writes.error) or (has_failed and not self._group.store.has_live_data)
 
     def can_hand_over(self) -> bool:
         """Whether the home can stop the services, take their final snapshot and store its state."""
-        return not (self._group.host_obstacle() or self._home.data_failure())
+        return not (self._group.host.container_obstacle() or self._group.host.data_failure())
 
     def _consider(self) -> None:
         """Begin an attempt if this host has a fault, the fault has lasted, and nothing else must go first."""
@@ -209,18 +203,18 @@ class Resignation:
                 noticed_at = max(noticed_at, self._lacked_space_at + FULL_NOTICE_S)
             is_due = group.is_due(max(noticed_at, rested_at, paused_until)) and not self._is_node_busy()
         # An operation or an exit that can still reach its end goes first.
-        is_home_busy = (self._home.is_operating or group.is_exiting) and self.can_hand_over()
+        is_home_busy = (self._operations.is_running or group.is_exiting) and self.can_hand_over()
         if is_due and not is_home_busy:
             self._begin(cause, is_start_failure=is_start_failure)
 
     def _notice_s(self, *, is_start_failure: bool) -> float:
         """Return how long the fault must last. The more a needless attempt would cost, the longer that is."""
         group = self._group
-        if self.is_engine_at_fault() and group.is_running() and not group.here.engines.exited(group.deployment.id):
+        if self.is_engine_at_fault() and group.host.is_running() and not group.here.engines.exited(group.deployment.id):
             return ENGINE_FAILOVER_S  # The engine may be restarting with live-restore, while the services work.
-        if self.lacks_space() and group.is_running():
+        if self.lacks_space() and group.host.is_running():
             return FULL_NOTICE_S
-        if self.can_hand_over() and not is_start_failure and not group.is_running():
+        if self.can_hand_over() and not is_start_failure and not group.host.is_running():
             return NOTICE_S / 2  # The services are down anyway, and a handover loses nothing.
         return NOTICE_S
 
@@ -230,20 +224,22 @@ class Resignation:
 
     def _begin(self, cause: Fitness, *, is_start_failure: bool) -> None:
         """Begin an attempt, unless it could only stop the services without another host continuing them."""
-        group, home = self._group, self._home
+        group, operations = self._group, self._operations
         # A running container is of no use if it keeps failing, is about to be fenced, or has lost its data.
-        is_serving = group.is_running() and not (is_start_failure or self._is_losing_lease() or home.data_failure())
-        attempt = _Attempt(self, group, self._lease, home.add_hold, cause, is_serving, is_start_failure)
+        is_serving = group.host.is_running() and not (
+            is_start_failure or self._is_losing_lease() or group.host.data_failure()
+        )
+        attempt = _Attempt(self, group, self._lease, self._add_hold, cause, is_serving, is_start_failure)
         if not attempt.successors():
             self.waiting = NO_BETTER_HOLDER
         elif not (self.can_hand_over() or attempt.can_be_replaced()):
             self.waiting = NOT_REPLACEABLE
         else:
-            if home.is_operating and not group.is_exiting:  # A shutdown continues if the attempt fails.
-                home.cancel_operations(cause.reason)
+            if operations.is_running and not group.is_exiting:  # A shutdown continues if the attempt fails.
+                operations.cancel(cause.reason)
             if self.lacks_space():
                 group.store.forget_failure(TakeSnapshot)  # The snapshots of a handover may use the reserve.
-            home.interrupt_with(attempt)
+            operations.interrupt_with(attempt)
             self._attempt, self.waiting = attempt, ""
             group.outbox.note_intent(Intent.MAY_RESIGN)  # Cancelling the operations has reset it.
             group.tell(f"passing the service on to another host: {cause.reason}")
@@ -252,7 +248,7 @@ class Resignation:
         """Whether the holders are about to take over anyway, which would lose the last writes."""
         group, lease = self._group, self._lease
         is_ending = len(group.record.all_voters) > 1 and not group.now + 2 * RENEW_S < lease.until
-        return is_ending and bool(group.state_failure or lease.error or self._home.data_failure())
+        return is_ending and bool(group.host.state_failure or lease.error or group.host.data_failure())
 
 
 class _Attempt(Handover):
@@ -305,7 +301,7 @@ class _Attempt(Handover):
     def successors(self) -> list[NodeId]:
         """Return the holders that would serve better, best first."""
         group = self._group
-        reports = filter(None, map(group.report_of, group.record.holders))
+        reports = filter(None, map(group.peers.report_of, group.record.holders))
         if self._is_start_failure and any(report.has_failed_to_start for report in reports):
             return []  # What fails on two hosts is taken to be a broken application.
         is_host_working = self._was_serving or self._is_start_failure
@@ -323,7 +319,7 @@ class _Attempt(Handover):
         if len(group.record.all_voters) == 1:
             is_healing = group.spec is not None and group.spec.mode is Partition.HEAL
             return is_healing and (self._lease.covers_all or not self._was_serving)
-        return group.can_others_elect()
+        return group.peers.can_others_elect()
 
     def advance(self) -> None:
         if self.has_recovered:
@@ -352,7 +348,7 @@ class _Attempt(Handover):
         return self.hold is None or self.hold.is_over
 
     def _send_last_writes(self) -> None:
-        group, has_stopped = self._group, self._group.has_stopped()
+        group, has_stopped = self._group, self._group.host.has_stopped()
         if not self._resignation.can_hand_over() or (not has_stopped and group.is_due(self._stopping_since + STOP_S)):
             self.needs_fence |= self._lease.covers_all and self.can_be_replaced()
         if self.hold is None and not has_stopped and self._is_silent():
@@ -362,7 +358,11 @@ class _Attempt(Handover):
     def _is_silent(self) -> bool:
         """Whether the services acknowledge no more writes, although they are not known to have stopped."""
         group = self._group
-        return self._lease.is_closed if self.needs_fence else bool(group.host_obstacle()) and not group.is_running()
+        return (
+            self._lease.is_closed
+            if self.needs_fence
+            else bool(group.host.container_obstacle()) and not group.host.is_running()
+        )
 
     def _finish(self) -> None:
         is_copied = self.hold is not None and self.hold.position is not None and self.hold.is_over

@@ -9,6 +9,7 @@ from gary.core.deployments.replication.replicated_groups import STOPPED_FOR_REST
 from gary.core.io.snapshot_requests import ImportData, PullSnapshot, TakeSnapshot
 from gary.core.replication.failover import stages
 from gary.core.replication.failover.protocol import Position
+from gary.core.replication.live_snapshots import next_position, take_snapshot
 from gary.core.replication.operations import HomeOperation, Phase
 from gary.core.replication.participant import Participant
 from gary.core.replication.store.history import is_in_lineage, sources_at
@@ -35,7 +36,7 @@ class Restore(HomeOperation):
         def keep(position: Position) -> None:
             self.kept = position
 
-        if not group.has_stopped():
+        if not group.host.has_stopped():
             self.phase, self.step = Phase.STOPPING, "stopping the services"
         elif self.kept is not None or not store.has_live_data:
             self._commit()
@@ -44,7 +45,7 @@ class Restore(HomeOperation):
             self.end(error)
         else:
             self.phase, self.step = Phase.FINAL_SNAPSHOT, "keeping the present state as a snapshot"
-            group.take_snapshot(group.record.term, self.unless_over(keep), self._kept_for)
+            take_snapshot(group, group.record.term, self.unless_over(keep), self._kept_for)
 
     @abstractmethod
     def _commit(self) -> None:
@@ -80,7 +81,7 @@ class SnapshotRestore(Restore):
 
     def succeed(self) -> None:
         if not self.is_over:
-            self._first_after = self._group.next_position(self._group.record.term)
+            self._first_after = next_position(self._group, self._group.record.term)
             self.end()
 
     def advance(self) -> None:

@@ -25,6 +25,7 @@ from gary.core.io.snapshot_requests import WatchStore
 from gary.core.replication.failover.protocol import RENEW_S, Position, reaches_minimum
 from gary.core.replication.failover.records import LiveStage, name_of
 from gary.core.replication.lease_renewal import next_renewal_at
+from gary.core.replication.live_snapshots import next_position
 from gary.core.replication.participant import Participant
 from gary.core.replication.transfers import Transfers
 from gary.spec.replication import Replicate
@@ -143,7 +144,7 @@ class SnapshotSchedule:
         group, record, spec = self._group, self._group.record, self._group.spec
         since = math.inf if spec is None else at - spec.settings.max_data_loss_s
         recent = (each for each, until in self._current_at.items() if each.term == record.term and until > since)
-        return max(record.minimum, (next(recent, None) or group.next_position(record.term)).sequence)
+        return max(record.minimum, (next(recent, None) or next_position(group, record.term)).sequence)
 
     def note_taken(self, position: Position, began_at: float) -> None:
         group, snapshots = self._group, self._group.store.snapshots[-2:]
@@ -181,7 +182,9 @@ class SnapshotSchedule:
 
     def _end_round(self, newest: Position, settings: Replicate) -> None:
         group = self._group
-        if having := [n for n in group.record.holders if (report := group.report_of(n)) and report.newest == newest]:
+        if having := [
+            n for n in group.record.holders if (report := group.peers.report_of(n)) and report.newest == newest
+        ]:
             asked_at = max(self._transfers.increment_since.get(node, group.now) for node in having)
             self._rounds.add(self._taking_s + group.now - asked_at, self._changed_bytes_per_s)
             busy = (each._rounds for each in self._all_schedules() if each is not self and each._busy_until > group.now)

@@ -26,7 +26,7 @@ def ranked_holders(group: Participant, since: float = -math.inf) -> list[NodeId]
     """Return the holders that may succeed this home and have reported a copy ``since``, best first."""
     ranks = {}
     for node in sorted(group.record.holders):
-        if may_succeed(group, node) and (report := group.report_of(node, since)) and report.newest:
+        if may_succeed(group, node) and (report := group.peers.report_of(node, since)) and report.newest:
             lacking = lacking_bytes(group.state, group.slots, group.here.cluster.room(node))
             ranks[node] = -group.fitness(node).grade, -lacking, report.newest
     return sorted(ranks, key=lambda node: ranks[node], reverse=True)
@@ -34,7 +34,7 @@ def ranked_holders(group: Participant, since: float = -math.inf) -> list[NodeId]
 
 def best_holder(group: Participant) -> NodeId:
     """Return the holder that is best able to take over now, or an empty string."""
-    copying = (node for node in ranked_holders(group) if not group.reports[node][0].problem)
+    copying = (node for node in ranked_holders(group) if not group.peers.reports[node][0].problem)
     return next((node for node in copying if group.fitness(node).grade < Grade.UNABLE), "")
 
 
@@ -51,4 +51,4 @@ def must_stop_with_agent(group: Participant) -> bool:
     if len(group.record.all_voters) > 1:
         return True
     may_move = group.spec is not None and group.spec.mode is not Partition.HOLD
-    return may_move and any(map(group.is_staying, group.record.holders))
+    return may_move and any(map(group.peers.is_staying, group.record.holders))

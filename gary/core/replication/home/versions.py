@@ -134,7 +134,7 @@ class Versions:
         deployment = self._group.deployment
         containers = deployment.local_slots.containers().get(slot, ())
         is_running = any(container.state is ContainerState.RUNNING for container in containers)
-        return not is_running and self._group.engine_away_since() is None and deployment.sync.is_synced_with_all
+        return not is_running and self._group.host.engine_away_since() is None and deployment.sync.is_synced_with_all
 
     def _version(self, promise: Promise) -> str:
         return self._group.state.versions.fingerprints.get((promise.generation, service_of(promise.slot)), "")
