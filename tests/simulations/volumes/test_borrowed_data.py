@@ -113,6 +113,13 @@ def test_a_stopped_user_starts_where_the_data_has_moved(own, theirs):
     assert world.starts(former) == 1
 
 
+def test_a_script_that_repeats_take_over_gets_the_data_of_another_application_like_any_deploy():
+    world = World(front())
+    world.deploy(mail(constraints=on(world.other())))
+    world.deploy(mail(EXTERNAL), take_over=True)
+    world.wait_together()
+
+
 @pytest.mark.parametrize(
     ("own", "theirs"), [(OWN, EXTERNAL), pytest.param(PATH, INSIDE, marks=long)], ids=["volume", "directory"]
 )

@@ -67,10 +67,9 @@ async def plan_data(
         return await _plan_own_data(here, spec, granted, command, seeding)
     from gary.core.commands.deploy.borrowed_data import search_users
 
-    users = await search_users(
-        here, State() if deployment is None else deployment.state, spec, _hosts(here, id, command)
-    )
-    if not command.has_flag("take_over"):
+    state = State() if deployment is None else deployment.state
+    users = await search_users(here, state, spec, _hosts(here, id, command))
+    if not command.has_flag("take_over") or state.runs_under_gary:
         users.plan_loans(spec, seeding, "")
     spec, seeding, take_over = await _plan_own_data(here, spec, granted, command, seeding)
     if take_over is not None:
@@ -165,7 +164,7 @@ async def plan_mounts(
         if state.effective != (None if deployment is None else deployment.state.effective):
             message = f"cannot deploy {spec.name}: the deployment changed while the hosts were checked for its data"
             raise CommandError(ErrorCode.CONFLICT, message, "nothing was deployed; try again")
-        if command.has_flag("take_over"):  # The services get Compose's directories, not those of an earlier deploy.
+        if take_over is not None:  # The services get Compose's directories, not those of an earlier deploy.
             found.former.clear()
         return await plan_mounts(here, given, deployment, command, seeding, search, take_over, found)
     state = with_locations(state, seeding.locations)

@@ -101,7 +101,7 @@ def plan_take_over(
     for node, container in search.containers():
         if container.is_of(spec.name, services):
             found.setdefault(node, []).append(container)
-    if state.spec is not None and state.take_over is None:
+    if state.runs_under_gary:
         _check_nothing_runs(spec, found, hosts)
         plan.notes.append(f"Gary already runs {spec.name}, so there is nothing to take over")
         return spec, None

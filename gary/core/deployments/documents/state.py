@@ -373,6 +373,11 @@ class State(Derivable):
         """The take-over from Docker Compose that the deployment's containers still wait for, if any."""
         return unfinished(self.take_overs, self.instances) if self.take_overs else None
 
+    @property
+    def runs_under_gary(self) -> bool:
+        """Whether the application is deployed, and nothing of it is left to take over."""
+        return self.spec is not None and self.take_over is None
+
     @cached_property
     def data_moves(self) -> DataMoves:
         return DataMoves(self.sends, self.receives, self.removed)
