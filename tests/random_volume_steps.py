@@ -301,7 +301,7 @@ class RandomSteps(RuleBasedStateMachine):
             self.it.wait(seconds)
 
 
-def run_random(begin: Callable[[int], RestoreSequence], seed: int) -> None:
+def run_random(begin: Callable[[int], RestoreSequence], seed: int, steps: type[RandomSteps] = RandomSteps) -> None:
     """Run one random sequence. ``begin`` gets a seed for the cluster, and returns an empty sequence.
 
     Within one longer run, Hypothesis would spend most of the time on near copies of earlier sequences.
@@ -316,4 +316,4 @@ def run_random(begin: Callable[[int], RestoreSequence], seed: int) -> None:
         deadline=None,
         database=None,
     )
-    run_state_machine_as_test(hypothesis.seed(seed)(lambda: RandomSteps(begin)), settings=settings)
+    run_state_machine_as_test(hypothesis.seed(seed)(lambda: steps(begin)), settings=settings)

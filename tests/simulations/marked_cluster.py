@@ -62,7 +62,7 @@ class _FragileCluster(Cluster):
 
 
 class Simulated:
-    """A ``RestoredCluster`` whose agents are of ``release``, by default the current version."""
+    """A ``RestoredCluster`` in the simulator."""
 
     isolations = (CUT_OFF, ON_HOLD)
 
@@ -79,9 +79,7 @@ class Simulated:
             host.name = name
             host.files.own[_PATH], host.data.disks = EMPTY, {_PATH}
         self.cluster.registry.volumes[_IMAGE + WITH_VOLUME] = (f"/mnt/{ANONYMOUS}",)
-        self.cluster.join_all()
-        assert self.cluster.run_until(self.cluster.sees_all, 30.0)
-        self.cluster.run(FORMING_S)
+        self._form()
         for host in self.cluster.hosts:
             host.timing.engine_late_s = _ENGINE_DELAYS_S[seed % len(_ENGINE_DELAYS_S)]
         self.cluster.driver.watch_starts(self._note_start)
@@ -90,6 +88,11 @@ class Simulated:
             self.cluster.driver.watch(kind, self._count)
         self.cluster.driver.watch(Notify, self._log)
         self.cluster.driver.watch(RequestIo, _adopt)
+
+    def _form(self) -> None:
+        self.cluster.join_all()
+        assert self.cluster.run_until(self.cluster.sees_all, 30.0)
+        self.cluster.run(FORMING_S)
 
     def _note_start(self, host: Host, request: StartRequest) -> None:
         (self._one_offs if is_one_off(request.labels.slot) else self._started).append(_container(host, "", request))

@@ -7,6 +7,7 @@ import lzma
 from collections import Counter
 from dataclasses import fields
 from enum import Enum
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -40,7 +41,11 @@ RECORDINGS = sorted(f"{path.parts[-3]}/{path.name.removesuffix('.json.xz')}" for
 def read(name: str) -> Any:
     """Return one of ``RECORDINGS``."""
     release, recipe = name.split("/")
-    return _decoded(json.loads(lzma.decompress((HERE / release / "simulated" / f"{recipe}.json.xz").read_bytes())))
+    return read_file(HERE / release / "simulated" / f"{recipe}.json.xz")
+
+
+def read_file(file: Path) -> Any:
+    return _decoded(json.loads(lzma.decompress(file.read_bytes())))
 
 
 def stopped(name: str) -> Cluster:
@@ -49,6 +54,12 @@ def stopped(name: str) -> Cluster:
     has_networks = recording["hosts"][0]["network"] is not None
     # With the seed of the recording, new IDs would repeat the old ones.
     cluster = Cluster(len(recording["hosts"]), seed=1, has_private_networks=has_networks)
+    load(cluster, recording)
+    return cluster
+
+
+def load(cluster: Cluster, recording: Any) -> None:
+    """Give the hosts of a new cluster the recorded disks and containers."""
     cluster.run(recording["now"])
     cluster.operator_key = KeyPair(recording["operator"])
     cluster.transfer_service.backups.repositories = recording["repositories"]
@@ -60,7 +71,6 @@ def stopped(name: str) -> Cluster:
             host.private_network = MemoryNetwork(wireguard_public(host.public_key), cluster.wire)
             cluster.wire.addresses[host.private_network] = host.address
             host.private_network.shape(saved["network"])
-    return cluster
 
 
 def upgraded(name: str) -> Cluster:
