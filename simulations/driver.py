@@ -710,6 +710,8 @@ class Driver:
 
 def _dated(host: Host, container: Container) -> Container:
     """Convert the container's virtual times to Unix time, if the agent may compare them with its clock."""
+    if container.is_stopped_by_hand:
+        container = replace(container, signalled_at_s=container.signalled_at_s + host.wall_offset_s)
     request = host.data.requests.get(container.id)
     if request is None or not request.service.timeout_s or not container.started_at_s:
         return container

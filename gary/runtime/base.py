@@ -128,6 +128,7 @@ class Container:
     - ``hostname``: the hostname inside the container, or empty if it has none of its own.
     - ``is_stopped_by_hand``: it has exited because a client asked the running engine to stop it, as ``docker stop``
       does. A runtime may forget that, or never know it.
+    - ``signalled_at_s``: the Unix time at which that stop began, or an earlier one. It is 0 if that is unknown.
     - ``has_exited_by_itself``: the engine has seen it exit, and had not signalled it. A runtime may forget that too.
     - ``network_owner``: the ID of the container whose network it joins at each start, if it is known to have one.
     - ``command``: its program and arguments, if they are known.
@@ -155,6 +156,7 @@ class Container:
     has_exited_by_itself: bool = field(default=False, compare=False)
     network_owner: str = ""
     networks: tuple[str, ...] | None = None
+    signalled_at_s: float = field(default=0.0, compare=False)
 
 
 @dataclass(frozen=True, slots=True)

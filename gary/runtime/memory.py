@@ -152,7 +152,7 @@ class MemoryEngine:
         record = self._records[container_id]
         if container_id in self.living(now):
             self._end(record, now, 0, "")
-            record.container = replace(record.container, is_stopped_by_hand=True)
+            record.container = replace(record.container, is_stopped_by_hand=True, signalled_at_s=now)
             self._changed()
 
     def start_by_hand(self, container_id: str, now: float) -> None:

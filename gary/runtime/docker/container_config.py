@@ -405,6 +405,7 @@ class EngineEvent:
     ended: bool
     has_our_label: bool
     action: str = ""
+    time_s: float = 0.0
 
 
 def event_of(line: bytes) -> EngineEvent:
@@ -421,6 +422,7 @@ def event_of(line: bytes) -> EngineEvent:
         ended=event.get("Action") in ("die", "died") or is_stopping,
         has_our_label=isinstance(labels, dict) and LABEL_DEPLOYMENT in labels,
         action=str(event.get("Action")),
+        time_s=time_s if isinstance(time_s := event.get("time"), int) else 0.0,
     )
 
 
@@ -468,6 +470,7 @@ class Detail:
     command: tuple[str, ...] = ()
     has_writable_mounts: bool = False
     exit_cause: ExitCause | None = None
+    signalled_at_s: float = 0.0
     """None until the engine's events have been read."""
     has_helper_volume: bool = False
 

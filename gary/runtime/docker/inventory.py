@@ -83,15 +83,16 @@ class Inventory:
         id, detail = container.id, self.details.get(container.id)
         if container.state is not ContainerState.EXITED or is_one_off(container.labels.slot):
             return container
-        cause = None if detail is None else detail.exit_cause
+        cause, signalled_at_s = (None, 0.0) if detail is None else (detail.exit_cause, detail.signalled_at_s)
         if cause is None:
-            cause = await cause_of_exit(self._connection, id, container.started_at_s)
+            cause, signalled_at_s = await cause_of_exit(self._connection, id, container.started_at_s)
             if detail is not None and self.details.get(id) is detail:
-                self.details[id] = replace(detail, exit_cause=cause)
+                self.details[id] = replace(detail, exit_cause=cause, signalled_at_s=signalled_at_s)
         return replace(
             container,
             reason=self.hook_failures.get(id, container.reason),
             is_stopped_by_hand=cause is ExitCause.STOP,
+            signalled_at_s=signalled_at_s,
             has_exited_by_itself=cause is ExitCause.PROGRAM,
         )
 

@@ -19,8 +19,8 @@ STOP_EVENT_S: Final = 0.25
 """How long after an exit the engine may take to log ``stop``."""
 
 
-async def cause_of_exit(connection: Connection, container_id: str, started_at_s: float) -> ExitCause:
-    """Return what has ended the container's last run. Raises ``EngineUnavailable``."""
+async def cause_of_exit(connection: Connection, container_id: str, started_at_s: float) -> tuple[ExitCause, float]:
+    """Return what has ended the last run, and the time of its first signal or 0. Raises ``EngineUnavailable``."""
     found = await _events(connection, [container_id], started_at_s)
     signals = [event for event in found if event.action in ("kill", "stop")]
     if signals and signals[-1].action == "kill" and any(event.ended for event in signals):
@@ -33,7 +33,7 @@ async def cause_of_exit(connection: Connection, container_id: str, started_at_s:
             await another.connect()
         finally:
             await another.close()
-    return cause
+    return cause, next((event.time_s for event in found if event.action == "kill"), 0.0)
 
 
 async def causes_of_exits(connection: Connection, ids: Sequence[str]) -> dict[str, ExitCause]:

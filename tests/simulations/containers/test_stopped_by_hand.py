@@ -128,6 +128,19 @@ def test_a_stop_while_the_agent_is_down_counts_unless_the_agent_may_have_asked_f
     assert runs(shop) != was_healthy
 
 
+def test_a_stop_that_begins_after_a_restart_of_the_agent_counts_although_the_replica_was_not_healthy() -> None:
+    shop = Shop(f"{UNLESS_STOPPED}, {CHECK}")
+    host, container = shop.web()
+    host.engine.set_health(container.id, Health.UNHEALTHY)
+    shop.cluster.run(0.5)
+    shop.cluster.kill(host, with_host=False)
+    host.engine.set_health(container.id, Health.HEALTHY)
+    shop.cluster.start(host)
+    shop.cluster.run(4.0)
+    stop(shop, 20.0)
+    assert not runs(shop)
+
+
 @pytest.mark.parametrize("web", [DATA, "image: web"])
 def test_a_stopped_job_has_not_completed(web: str) -> None:
     shop = Shop("image: old")

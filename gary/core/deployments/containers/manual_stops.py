@@ -32,6 +32,8 @@ RESTART_S = 3.0
 """A stop becomes a problem after this long, because ``docker restart`` begins with one too."""
 KILL_S = 5.0
 """How long after the grace period an engine may take to end a container."""
+SIGNAL_S = 3.0
+"""How long after an agent's start an engine may still begin a stop that the previous agent has asked for."""
 
 
 @dataclass(slots=True)
@@ -52,8 +54,10 @@ class ManualStops:
         self._node = here
         self._operations = operations
         self._stops: dict[Slot, _Stop] = {}
-        self._in_doubt: dict[Slot, tuple[str, float]] = {}
-        """The run that the previous agent may have been stopping, and when that stop would be over."""
+        self._in_doubt: dict[Slot, tuple[str, float, float]] = {}
+        """The run that the previous agent may have been stopping, the Unix time by which that stop would have begun,
+        and when it would be over.
+        """
 
     def __contains__(self, slot: Slot) -> bool:
         return slot in self._stops
@@ -97,11 +101,13 @@ class ManualStops:
             (promise.state is not PromiseState.HEALTHY and promise.reason_code is not ReasonCode.RESTARTING)
             or (container.labels.wiring and self._operations.attachments(state, slot, service).outdates(container))
         ):
-            self._in_doubt[slot] = run_id(container), self._node.clock.now + service.stop_grace_period_s + KILL_S
+            clock = self._node.clock
+            over_at = clock.now + service.stop_grace_period_s + KILL_S
+            self._in_doubt[slot] = run_id(container), clock.wall_s() + SIGNAL_S, over_at
 
     def _is_own(self, container: Container) -> bool:
-        run, until = self._in_doubt.get(container.labels.slot, ("", -math.inf))
-        if run == run_id(container) and self._node.clock.now < until:
+        run, begun_by_s, over_at = self._in_doubt.get(container.labels.slot, ("", -math.inf, -math.inf))
+        if run == run_id(container) and container.signalled_at_s < begun_by_s and self._node.clock.now < over_at:
             self._operations.mark_stopped(container)
         return self._operations.was_stopped(container)
 

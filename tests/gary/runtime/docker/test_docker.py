@@ -6,6 +6,7 @@ import asyncio
 import json
 import re
 import socket
+import time
 from collections.abc import AsyncIterator, Mapping
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, replace
@@ -48,6 +49,17 @@ async def bench(engine: Engine) -> AsyncIterator[Bench]:
 def inspected(engine: Engine, container: Container) -> dict[str, Any]:
     body: dict[str, Any] = engine.ask("GET", f"/containers/{container.id}/json")
     return body
+
+
+@pytest.mark.engine
+async def test_a_stop_by_hand_is_dated_by_its_first_signal(engine: Engine, bench: Bench) -> None:
+    runtime = bench.open()
+    started = await runtime.start(bench.request())
+    asked_s = time.time()
+    engine.ask("POST", f"/containers/{started.id}/stop?t=2")  # The program ignores SIGTERM.
+    (stopped,) = await runtime.containers(started.labels.node)
+    assert stopped.is_stopped_by_hand
+    assert int(asked_s) <= stopped.signalled_at_s < stopped.finished_at_s - 1
 
 
 @pytest.mark.engine
