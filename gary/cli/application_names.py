@@ -22,10 +22,11 @@ SEARCHED_MAX = 20
 """With more applications than this, the CLI does not search them for a service name, as each takes a request."""
 
 
-def application(agent: Client, typed: str | None) -> str:
+def application(agent: Client, typed: str | None, if_none: str = "deploy one with 'gary deploy FILE'") -> str:
     """Return the application name that the user typed, in lower case, or else the name of the only application.
 
-    Raises ``BadInput`` if no name was typed and there is not exactly one application.
+    Raises ``BadInput`` if no name was typed and there is not exactly one application. ``if_none`` is its hint
+    if there is none.
     """
     if typed is not None:
         return typed.lower()
@@ -34,7 +35,7 @@ def application(agent: Client, typed: str | None) -> str:
         hint = "name the application; the error then shows the command that gives you access"
         raise BadInput("your operator key has no access to any application", hint=hint)
     if not names:
-        raise BadInput("no applications found", hint="deploy one with 'gary deploy FILE'")
+        raise BadInput("no applications found", hint=if_none)
     if len(names) > 1:
         raise BadInput(f"there are {len(names)} applications", hint=f"specify one of them: {listed(names)}")
     return names[0]

@@ -66,7 +66,8 @@ def backups(
     from gary.cli.backups.backup_output import backups_table
     from gary.cli.backups.backup_steps import repository_arguments, result_of
 
-    arguments, name = repository_arguments(repository, secret_file), application(client(context), app)
+    hint = "to find a backup to restore, run: gary backups APP --repository ADDRESS --secret-file FILE"
+    arguments, name = repository_arguments(repository, secret_file), application(client(context), app, hint)
     items = client(context).use_backups(ops.BACKUPS, name, arguments)
     found = result_of(items, lambda item: item if "backups" in item else None, is_quiet=True)
     if as_json:

@@ -26,11 +26,14 @@ class MissingGrant:
 class MissingAccess(CommandError):
     """A refusal that ``grants`` would end. Its ``details`` list them too."""
 
-    def __init__(self, message: str, grants: Sequence[MissingGrant]) -> None:
+    def __init__(self, message: str, grants: Sequence[MissingGrant], *, has_secret_in_spec: bool = False) -> None:
         hint = (
             f"to get access, run {', and '.join(map(str, grants))}; or send "
             f"{'that' if len(grants) == 1 else 'those commands'} privately to a user who has access"
         )
+        if has_secret_in_spec:
+            own = "give it a secret of its own, with 'file' or 'environment' instead of 'external'"
+            hint = f"if this is a preview or a test, {own}; otherwise, {hint}"
         rows = [{"name": grant.name, "command": grant.command, "nodes": list(grant.nodes)} for grant in grants]
         super().__init__(ErrorCode.REFUSED, message, hint, {"grants": rows})
         self.grants = tuple(grants)

@@ -38,7 +38,10 @@ def listing_missing_grants(router: Router, name: str, arguments: Mapping[str, An
             raise own from first
         shared = (router.missing_access(*used) for used in _shared_deployments(arguments["spec"]))
         grants = [grant for refusal in shared if refusal for grant in refusal.grants]
-        raise MissingAccess(first.message, grants or first.grants) from first
+        from gary.spec.external import PREFIX
+
+        has_secret = any(grant.name.startswith(PREFIX) for grant in grants)
+        raise MissingAccess(first.message, grants or first.grants, has_secret_in_spec=has_secret) from first
 
 
 def with_secrets(router: Router, spec: Mapping[str, Any]) -> Mapping[str, Any]:

@@ -16,7 +16,19 @@ from gary.network.memory import MemoryNetwork
 from gary.protocol import operations as ops
 from gary.protocol.operations import OPERATIONS
 from gary.runtime.other_containers import OtherMount
-from gary.spec import Alias, Constraint, Mount, MountType, Network, Port, Service, Spec, shared_network, to_json
+from gary.spec import (
+    Alias,
+    Constraint,
+    Mount,
+    MountType,
+    Network,
+    Payload,
+    Port,
+    Service,
+    Spec,
+    shared_network,
+    to_json,
+)
 from gary.spec.domains import domain_labels
 from gary.spec.external import secret
 from simulations.content.placeholders import blobs_of
@@ -197,6 +209,18 @@ ATTEMPTS = [
     (site(privileged=True), "host access"),
     (site(networks=(), labels=(), network_mode="host"), "host access"),
 ]
+
+
+def test_the_hints_for_the_file_of_production_lead_to_a_preview_without_an_admin():
+    scene, own = Scene(), replace(TOKEN, external="", payload=Payload.of(b"preview"))
+    for spec, hint in (
+        (replace(site(files=(TOKEN,)), backup=BACKUP), "give it a secret of its own"),
+        (replace(site(files=(own,)), backup=BACKUP), "remove x-gary.backup"),
+    ):
+        with pytest.raises(CommandError) as refused:
+            scene.deploy(spec)
+        assert hint in refused.value.hint
+    scene.deploy(site(files=(own,)))
 
 
 def test_no_compose_file_reaches_production():

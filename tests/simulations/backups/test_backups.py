@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -46,6 +47,7 @@ from simulations.host import Host
 from tests.simulations.disk_changes import delete
 from tests.simulations.images.test_content import ONE
 from tests.simulations.replicated import OFTEN
+from tests.simulations.simulated_cli import run_gary
 from tests.simulations.support import Safely, cluster_of, is_whole, settled
 
 pytestmark = pytest.mark.long
@@ -177,6 +179,16 @@ def test_a_new_cluster_gets_the_application_with_its_data_and_its_local_image() 
     assert new.status()["backup"]["next_at"] is not None
     assert "restore" not in new.status()
     assert len(new.starts) == 3
+
+
+def test_a_new_cluster_is_told_to_name_the_application_and_its_repository_instead_of_deploying(tmp_path: Path) -> None:
+    old = Site(shop(DB))
+    id, new = old.backup()["id"], Site(None, seed=2, after=old)
+    _, refusal = run_gary(new.cluster, new.cluster.hosts[0], "backups", "--json")
+    assert "gary backups APP --repository ADDRESS --secret-file FILE" in refusal
+    (secret := tmp_path / "backup.env").write_text(GIVEN["secret"])
+    options = "--repository", GIVEN["repository"], "--secret-file", str(secret)
+    assert id in run_gary(new.cluster, new.cluster.hosts[0], "backups", "shop", *options)[1]
 
 
 SIDECAR = Service("side", image="web", network_of="db", network_mode="none")

@@ -143,26 +143,36 @@ def test_a_promotion_and_a_restore_cover_the_whole_group() -> None:
     assert it.found == {"db": [0, 1, 1], "web": [0, 1, 1]}
 
 
+def test_replicas_that_share_their_data_need_no_index_for_its_snapshots() -> None:
+    it = Shop()
+    it.run(writer("web", replicas=2, share_data=True))
+    snapshot = it.ask("snapshots", slot="web")["snapshots"][0]["id"]
+    assert it.ask("restore_snapshot", slot="web", id=snapshot, dry_run=True)["slots"] == ["web/1", "web/2"]
+    it.run(writer("web", replicas=2, share_data=True), writer("db", replicas=2, share_data=False))
+    refusal = it.cluster.command(it.member, "snapshots", {"app": "shop", "slot": "db"}).error
+    assert "db has 2 replicas with their own data" in str(refusal)
+
+
 def test_services_that_one_group_would_not_suit_stay_apart() -> None:
     it = Shop()
     cluster = it.member.agent.here.cluster
     large = Resources(reserve_memory_bytes=cluster.profile(it.member.node).memory_bytes * 2 // 3)
     hold = {"partition": Partition.HOLD}
-    differences: list[tuple[dict[str, Any], dict[str, Any]]] = [
-        ({}, {"replicate": replace(OFTEN, copies=1)}),
-        ({}, {"partition": Partition.HEAL}),
-        ({}, {"replicas": 2}),
-        ({}, {"image": "db"}),
-        ({}, {"constraints": (Constraint("node.hostname", False, "n9"),)}),
-        ({}, {"mounts": (Mount(MountType.VOLUME, "", "/data", external_name="web"),)}),
-        (hold, {**hold, "network_mode": "host"}),
-        (hold, {**hold, "mounts": (Mount(MountType.VOLUME, "web", "/data", driver="ceph"),)}),
-        *((same, same) for same in ({"resources": large}, {"ports": (Port(80, host=80),)})),
+    differences: list[tuple[dict[str, Any], dict[str, Any], str]] = [
+        ({}, {"replicate": replace(OFTEN, copies=1)}, "replicate or partition differ"),
+        ({}, {"partition": Partition.HEAL}, "replicate or partition differ"),
+        ({}, {"replicas": 2}, "several replicas"),
+        ({}, {"image": "db"}, "servers of the same kind"),
+        ({}, {"constraints": (Constraint("node.hostname", False, "n9"),)}, "constraints"),
+        ({}, {"mounts": (Mount(MountType.VOLUME, "", "/data", external_name="web"),)}, "keep both waiting"),
+        (hold, {**hold, "network_mode": "host"}, "keep both waiting"),
+        (hold, {**hold, "mounts": (Mount(MountType.VOLUME, "web", "/data", driver="ceph"),)}, "keep both waiting"),
+        *((same, same, "too few hosts") for same in ({"resources": large}, {"ports": (Port(80, host=80),)})),
     ]
-    for of_db, of_web in differences:
+    for of_db, of_web, cause in differences:
         notes = it.plan(replace(DB, **of_db), replace(WEB, **of_web))
         assert "are one group" not in notes, of_web
-        assert "the data of web can fail over separately from that of db" in notes, of_web
+        assert cause in notes.partition("the data of web can fail over separately from that of db")[2], of_web
     assert "are one group" in it.plan(replace(DB, resources=large), WEB)
     for named in ((replace(DB, group="db"), WEB), (DB, replace(WEB, group="own"))):
         assert "group" not in it.plan(*named)

@@ -37,6 +37,7 @@ from gary.spec.stops import as_started
 from gary.text.shell_commands import shell_command
 
 _NO_HOST_ACCESS = Policy((ALL,))
+_ASK_ADMIN = "ask an admin of the application to run it"
 _KEYS = {
     "address_claim": "x-gary.claim",
     "backup": "x-gary.backup of a service",
@@ -87,8 +88,11 @@ def confined(here: CommandedNode, command: Command, state: State, spec: Spec) ->
     if command.is_confined:
         is_planned = command.has_flag("dry_run") or command.operation is ops.RESOLVE_RUN  # It has no images yet.
         _refuse(_present_access(state))
-        _refuse(_changed_backups(state, spec))
-        if creator := previews.owner_of(here, command, state, spec.name):
+        creator = previews.owner_of(here, command, state, spec.name)
+        is_needless = creator and (state.spec is None or state.spec.backup is None)
+        hint = "a preview has no backups: remove x-gary.backup from its file" if is_needless else _ASK_ADMIN
+        _refuse(_changed_backups(state, spec), hint)
+        if creator:
             _refuse(() if spec.services else ["it creates a shared network or a secret"])
             limits, _ = grant_terms(here, creator, spec.name)
             _refuse(previews.added_reach(state.spec or Spec(spec.name, ()), spec, limits))
@@ -146,10 +150,10 @@ def describe_shared(name: str) -> str:
     return f"the secret {name.removeprefix(PREFIX)}" if name.startswith(PREFIX) else f"the shared network {name}"
 
 
-def _refuse(reasons: Iterable[str]) -> None:
+def _refuse(reasons: Iterable[str], hint: str = _ASK_ADMIN) -> None:
     for reason in reasons:
         message = f"the command needs the role admin: {reason}"
-        raise CommandError(ErrorCode.REFUSED, message, "ask an admin of the application to run it")
+        raise CommandError(ErrorCode.REFUSED, message, hint)
 
 
 def _has_had_deployer(here: CommandedNode, state: State) -> bool:

@@ -134,7 +134,7 @@ class _Planner:
     def joined(self, spec: Spec, unit: Services, group: Services, named: Collection[str]) -> Spec | None:
         """Return ``spec`` with ``unit`` in ``group``, or None if it must stay apart."""
         founder = next((service for service in _writers(group) if service.name not in named), None)
-        if founder is None or not self._are_alike(spec, unit, group):
+        if founder is None or self._why_apart(spec, unit, group):
             return None
         both, before = (*unit, *group), self._after(spec)
         places = set(self._places(before, both))
@@ -144,17 +144,24 @@ class _Planner:
         running = {id for id in replicated_groups(before) if is_replicating(before, id)}
         return joined if running <= replicated_groups(self._after(joined)).keys() else None
 
-    def _are_alike(self, spec: Spec, one: Services, other: Services) -> bool:
-        """Whether two sets of services ask for the same, and would fail over no worse together than apart."""
+    def _why_apart(self, spec: Spec, one: Services, other: Services) -> str:
+        """Return why two sets of services ask for different things, or would fail over worse together; empty if not."""
         both, first = (*one, *other), _writers(one)[0]
         assert first.replicate is not None
-        asked = {(each.replicate, each.partition, each.replicas) for each in _writers(both)}
-        if asked != {(first.replicate, first.partition, 1)} or _placement(one) != _placement(other):
-            return False
+        if any(each.replicas != 1 for each in _writers(both)):
+            return "a service with several replicas joins no other"
+        if any((each.replicate, each.partition) != (first.replicate, first.partition) for each in _writers(both)):
+            return "their replicate or partition differ; one group needs the same settings"
+        if _placement(one) != _placement(other):
+            return "their constraints or placement preferences differ; one group needs the same ones"
         if any(are_counterparts(a, b) for a, b in product(_writers(one), _writers(other))):
-            return False
+            return "they look like servers of the same kind; if they are not, give both the same x-gary.group"
         hosts_needed = min(1 + first.replicate.copies, max(1, len(self._fitting(one)), len(self._fitting(other))))
-        return len(self._fitting(both)) >= hosts_needed and not self._waits_for_host(spec, both)
+        if len(self._fitting(both)) < hosts_needed:
+            return "too few hosts could run both; compare their reservations and published ports"
+        if self._waits_for_host(spec, both):
+            return "the mounts or the network of one could keep both waiting for their host"
+        return ""
 
     def _waits_for_host(self, spec: Spec, services: Services) -> bool:
         """An external volume counts, because a deploy does not know which host has it."""
@@ -195,7 +202,7 @@ class _Planner:
         for group in groups:
             names = _names(group)
             earlier = chosen[: chosen.index(group)] if group in chosen else []
-            alike = next((other for other in earlier if self._are_alike(spec, group, other)), None)
+            alike = next((other for other in earlier if not self._why_apart(spec, group, other)), None)
             if names not in before and names not in units:
                 yield f"{listed(names)} are one group: they run on one host, fail over together and share each snapshot"
             if alike is not None:
@@ -205,7 +212,7 @@ class _Planner:
                     f"'gary move', and set x-gary.group: {group_name(_writers(alike)[0])} on {listed(names)}"
                 )
             elif earlier and names not in before:
-                yield f"{_separately(group, earlier[0])}, because one group would not suit both"
+                yield f"{_separately(group, earlier[0])}, because {self._why_apart(spec, group, earlier[0])}"
 
 
 def _separately(group: Services, other: Services) -> str:

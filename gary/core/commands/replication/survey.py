@@ -156,10 +156,11 @@ def surveys_named(surveys: Sequence[Survey], application: str, name: str) -> lis
         services = sorted({service_of(each.name) for each in surveys})
         hint = f"the replicated services are {listed(services)}" if services else "x-gary.replicate turns that on"
         raise CommandError(ErrorCode.NOT_FOUND, f"{application} has no replicated service {name!r}", hint)
-    if len(slots) > 1:
+    found = [each for each in surveys if slots[0] in each.slots]
+    if not set(slots).issubset(found[0].slots):
         hint = f"name one of them, such as {application}/{slots[0]}"
-        raise CommandError(ErrorCode.BAD_REQUEST, f"{name} has {len(slots)} replicas", hint)
-    return [each for each in surveys if slots[0] in each.slots]
+        raise CommandError(ErrorCode.BAD_REQUEST, f"{name} has {len(slots)} replicas with their own data", hint)
+    return found
 
 
 def active_survey(surveys: Sequence[Survey], application: str, name: str) -> Survey:
