@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 from urllib.parse import unquote_to_bytes
@@ -31,6 +31,11 @@ _NOT_RESTARTED: Final = "not_restarted"
 class EditCheck:
     agent: Client
     bundle: DeployBundle
+    _identities: dict[str, str] = field(init=False, default_factory=dict)
+    """The identity of each of the user's copies before the deploy."""
+
+    def __post_init__(self) -> None:
+        self._identities.update((path, self._identity_of(path)) for path in self.bundle.copies)
 
     def check_planned(self) -> list[LeftEdits]:
         """Return the edits that stay behind because the file calls their paths data. Raises ``Refused`` for others."""
@@ -44,7 +49,9 @@ class EditCheck:
     def check_arrived(self, answer: DeployReply) -> None:
         """Raise ``NotConverged`` if a service has written to a path since the plan, and kept an edit out."""
         paths = {*answer.get("kept_mounts", ()), *answer.get("updated_mounts", ())}
-        rows = list(self._ask(path for path in sorted(paths) if not self._is_data(path)))
+        # A copy that the deploy has moved into replicated storage was the service's own, so it had no edits.
+        unmoved = [path for path, was in self._identities.items() if path in paths and self._identity_of(path) == was]
+        rows = list(self._ask(path for path in unmoved if not self._is_data(path)))
         slots = self.agent.call(ops.STATUS, app=answer["name"])["slots"] if rows else ()
         running = {each["slot"] for each in slots if each["node"]}  # Any other gets its edits when it starts.
         if lines := [line for row in rows if row["slot"] in running for line in self._failure(row)]:
@@ -53,9 +60,12 @@ class EditCheck:
     def _ask(self, paths: Iterable[str]) -> Iterator[LeftEdits]:
         for path in (path for path in paths if path in self.bundle.copies):
             copy = self.bundle.copies[path]
-            own = {"imprint": copy.imprint, "files": copy.files, "identity": identity_of(Path(copy.source)) or None}
+            own = {"imprint": copy.imprint, "files": copy.files, "identity": self._identity_of(path) or None}
             own["modes"] = copy.modes or None
             yield from self.agent.call(ops.LEFT_EDITS, app=self.bundle.spec.name, path=path, **own)["hosts"]
+
+    def _identity_of(self, path: str) -> str:
+        return identity_of(Path(self.bundle.copies[path].source))
 
     def _is_data(self, path: str) -> bool:
         services = self.bundle.spec.services
