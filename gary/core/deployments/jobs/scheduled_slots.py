@@ -116,7 +116,8 @@ class ScheduledSlots:
     def outcome(self, state: State, promise: Promise, container: Container | None, now: float) -> Promise:
         """Return ``promise`` as healthy once it has a container. It fails only if none can be created."""
         if container is None and open_run(state, promise.node, promise.slot) is None:
-            return outcome(promise, None, self._restart_states.get(promise.slot, RestartState()), now)
+            stated = outcome(promise, None, self._restart_states.get(promise.slot, RestartState()), now)
+            return promise if stated.is_restarting else stated  # The last run's container makes way for the next.
         healthy = replace(promise, state=PromiseState.HEALTHY, once_healthy=True, yielding=False)
         return replace(healthy, reason=reasons.SCHEDULED)
 
