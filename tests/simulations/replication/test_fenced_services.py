@@ -11,7 +11,7 @@ from gary.core.deployments.networks.traffic_targets import reachable, serves
 from gary.core.deployments.scheduling.departure import FORGET_AFTER_S
 from gary.core.io.effects import StopContainer
 from gary.runtime.base import Container, Health
-from gary.spec import Healthcheck, Mount, MountType
+from gary.spec import Healthcheck, Mount, MountType, Partition
 from gary.spec.replication import Replicate
 from simulations.checkers.paused_containers import PausedContainers
 from tests.simulations.replicated import VOLUME, Replicated, database
@@ -131,6 +131,20 @@ def test_an_agent_that_starts_behind_a_closed_fence_freezes_within_one_lease() -
         world.cluster.run(1.0)
         checker.look(world.cluster)
     assert (world.container.is_paused, checker.findings) == (True, [])
+
+
+def test_a_paused_container_stays_paused_when_a_deploy_turns_failover_on() -> None:
+    world = Replicated()
+    home = world.deploy(database(Partition.HOLD))
+    world.cluster.run(20.0)
+    (container,) = home.engine.present(world.cluster.clock.now)
+    home.engine.set_paused(container.id, is_paused=True)
+    world.cluster.run(2.0)
+    assert world.cluster.deploy(home, database(Partition.FAILOVER)).error is None
+    world.cluster.run(20.0)
+    assert [(each.id, each.is_paused) for each in home.engine.present(world.cluster.clock.now)] == [
+        (container.id, True)
+    ]
 
 
 def test_a_container_that_an_operator_has_paused_stays_paused() -> None:

@@ -72,10 +72,10 @@ class Freezer:
     def advance(self, state: State, busy: Collection[Slot], wake_up: WakeUp) -> None:
         """Bring the containers in line with their leases. ``busy``: the slots that are being started or stopped."""
         here, self._leases = self._node, self._node.replicator.leases(self._id)
+        seen_before, self._seen = self._seen, self._paused_by_operator(state)
         if not self._leases and not self._runs:
             return
         self._runs = {id: run for id, run in self._runs.items() if here.engines.runtime_of(id) is not None}
-        seen_before, self._seen = self._seen, set()
         for container in here.engines.containers(self._id):
             slot, run = container.labels.slot, self._run_of(container)
             if (promise := state.promise(here.node, slot)) is None:
@@ -93,6 +93,12 @@ class Freezer:
             self._excuse(run, container, service.healthcheck or Healthcheck(), wake_up)
             if slot not in busy and not run.is_pending:
                 self._follow_lease(run, container, wake_up)
+
+    def _paused_by_operator(self, state: State) -> set[str]:
+        """Return the IDs of those containers. The deploy that gives them a lease also resets their promises."""
+        slots = {own.slot for own in state.promises_of(self._node.node) if own.reason_code is ReasonCode.PAUSED}
+        containers = self._node.engines.containers(self._id) if slots else ()
+        return {each.id for each in containers if each.labels.slot in slots and each.is_paused}
 
     def _may_have_lacked_lease(self, promise: Promise) -> bool:
         return self._leases[promise.slot] is not LeaseState.HELD or promise.boot_epoch != self._node.boot_epoch
