@@ -26,9 +26,12 @@ _WILDCARDS: Final = {"**/": "(?:.*/)?", "**": ".*", "*": "[^/]*", "?": "[^/]"}
 def check(builds: Sequence[Build]) -> None:
     """Validate the context, Dockerfile and secrets of each build. Raises ``BadInput`` with all errors at once."""
     problems = Problems()
+    for _, declared in (secret for build in builds for secret in build.secrets):
+        problems.read(value, declared, None)
+    distinct: dict[object, Build] = {}
     for build in builds:
-        for _, declared in build.secrets:
-            problems.read(value, declared, None)
+        distinct.setdefault((build.context, build.dockerfile, build.inline, build.contexts), build)
+    for build in distinct.values():
         try:
             problems.read(_check, build, None)
         except OSError as error:

@@ -10,22 +10,29 @@ import re
 import subprocess
 import sys
 import tempfile
+import threading
 from collections.abc import Iterable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import ExitStack
+from contextvars import copy_context
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 from gary.cli.containers.failed_container_logs import plain
+from gary.cli.images.build_batches import batches
 from gary.cli.images.build_contexts import dockerfile
 from gary.cli.images.build_plans import build_error
 from gary.cli.images.docker import Docker
 from gary.cli.terminal import print_stderr, progress_message, stderr_is_terminal
 from gary.compose import Build
-from gary.compose.builds import SERVICE_CONTEXT_PREFIX
+from gary.compose.builds import SERVICE_CONTEXT_PREFIX, Option
 from gary.core.host.capabilities import Capabilities
 from gary.model.errors import CommandError, ErrorCode
 from gary.spec import Spec, Variant
 
+AT_ONCE_MAX: Final = 4
+"""How many builds run at the same time. Each may take as much memory as a compiler."""
 _BUILDX_ONLY_KEYS: Final = frozenset(
     {"cache_to", "entitlements", "no_cache_filter", "privileged", "provenance", "sbom", "ssh"}
 )
@@ -57,7 +64,7 @@ def check_tool(builds: Sequence[Build], docker: Docker) -> None:
 
 
 def build_all(wanted: Mapping[Build, Sequence[str]], spec: Spec, docker: Docker, *, is_verbose: bool = False) -> Built:
-    """Build each image for the platforms in ``wanted``.
+    """Build each image for the platforms in ``wanted``: equal ones once, and independent ones at the same time.
 
     The engine's native platform is built last, so that the image's tag refers to that build afterwards. The log
     of a build is shown if it fails, or as it is written with ``is_verbose``.
@@ -70,12 +77,16 @@ def build_all(wanted: Mapping[Build, Sequence[str]], spec: Spec, docker: Docker,
             platforms[images[base]] |= platforms[build.image]
     built: Built = {build.image: [] for build in wanted}
     for platform in sorted(set().union(*platforms.values()), key=lambda other: (other == docker.platform, other)):
-        for build in {other.image: other for other in wanted if platform in platforms[other.image]}.values():
-            name = _platform_tag(build.image, platform) if len(platforms[build.image]) > 1 else build.image
-            print_stderr(f"building {build.image} for {platform}")
-            arguments = command(build, platform, name, images, has_buildx=docker.has_buildx)
-            id = _build(build, arguments, platform, docker, is_verbose=is_verbose)
-            built[build.image].append(_verify_built(name, id, platform, docker))
+        due = {build.image: build for build in wanted if platform in platforms[build.image]}
+        names = {image: _platform_tag(image, platform) if len(platforms[image]) > 1 else image for image in due}
+        dockerfiles = {build: _dockerfile_text(build) for build in due.values()}
+        for batch in batches(dockerfiles, images, has_buildx=docker.has_buildx):
+            runs = [_Run(equal, platform, names, images, has_buildx=docker.has_buildx) for equal in batch]
+            _finish_all(runs, docker, is_verbose=is_verbose)
+            for run in runs:
+                variant = _verify_built(names[run.builds[0].image], run.id, platform, docker)
+                for build in run.builds:
+                    built[build.image].append(variant)
     return built
 
 
@@ -136,45 +147,111 @@ def _platform_tag(image: str, platform: str) -> str:
     return f"{image}{'-' if ':' in image.rpartition('/')[2] else ':'}{platform.replace('/', '-')}"
 
 
-def _build(build: Build, arguments: Sequence[str], platform: str, docker: Docker, *, is_verbose: bool) -> str:
-    """Run a build command, and return the image ID that Docker reports, or "" if it reports none."""
-    # No subdirectory: Docker installed as a snap has a private /tmp, in which that directory would not exist.
-    id_file = Path(tempfile.gettempdir(), f"gary-build-{os.urandom(8).hex()}")
-    try:
-        _run(build, [*arguments[:-1], f"--iidfile={id_file}", arguments[-1]], platform, docker, is_verbose=is_verbose)
-        return id_file.read_text().strip() if id_file.exists() else ""
-    finally:
-        id_file.unlink(missing_ok=True)
+class _Run:
+    """One ``docker`` command, which makes the images of equal ``builds``. ``names`` has a further tag for each image.
 
+    After ``finish``, ``id`` is the image ID that Docker has reported, or empty if it has reported none.
+    """
 
-def _run(build: Build, arguments: Sequence[str], platform: str, docker: Docker, *, is_verbose: bool) -> None:
-    # In a terminal, buildx draws its own progress and shows the failed step.
-    output = sys.stderr if is_verbose and docker.has_buildx and stderr_is_terminal() else subprocess.PIPE
-    with tempfile.TemporaryFile() as inline:
-        inline.write(build.inline.encode())
-        inline.seek(0)
+    def __init__(
+        self,
+        builds: Sequence[Build],
+        platform: str,
+        names: Mapping[str, str],
+        images: Mapping[str, str],
+        *,
+        has_buildx: bool,
+    ) -> None:
+        first, *others = self.builds = builds
+        self.platform = platform
+        self.id = ""
+        self.log: list[str] = []
+        self.step = 0
+        tags = [Option("tags", "--tag", tag) for each in others for tag in sorted({each.image, names[each.image]})]
+        tags += [option for each in others for option in each.options if option.key == "tags"]
+        merged = replace(first, options=(*first.options, *tags))
+        self._arguments = command(merged, platform, names[first.image], images, has_buildx=has_buildx)
+        self._has_buildx = has_buildx
+        self._lock = threading.Lock()
+        self._process: subprocess.Popen[str] | None = None
+        self._is_cancelled = False
+
+    def finish(self, label: str, *, is_verbose: bool) -> bool:
+        """Run the command, and return whether it has succeeded. ``label`` precedes the name of each slow step."""
+        # No subdirectory: Docker installed as a snap has a private /tmp, in which that directory would not exist.
+        id_file = Path(tempfile.gettempdir(), f"gary-build-{os.urandom(8).hex()}")
+        try:
+            with self._lock:
+                if self._is_cancelled:
+                    return False
+                print_stderr(f"building {', '.join(build.image for build in self.builds)} for {self.platform}")
+                process = self._process = self._start(id_file, is_verbose=is_verbose)
+            with process:
+                self.log, self.step = _follow(process.stdout or (), label, is_verbose=is_verbose)
+            self.id = id_file.read_text().strip() if id_file.exists() else ""
+            return process.returncode == 0
+        finally:
+            id_file.unlink(missing_ok=True)
+
+    def cancel(self) -> None:
+        """End the command, or keep it from starting. Any thread may call this."""
+        with self._lock:
+            self._is_cancelled = True
+            if self._process is not None:
+                self._process.terminate()
+
+    def _start(self, id_file: Path, *, is_verbose: bool) -> subprocess.Popen[str]:
+        build, (*options, context) = self.builds[0], self._arguments
+        # In a terminal, buildx draws its own progress and shows the failed step.
+        output = sys.stderr if is_verbose and self._has_buildx and stderr_is_terminal() else subprocess.PIPE
         environment = {"BUILDX_NO_DEFAULT_ATTESTATIONS": "1", **os.environ}
         environment |= {
             f"{_SECRET_VARIABLE}{index}": secret.value or "" for index, (_, secret) in enumerate(build.secrets)
         }
-        with subprocess.Popen(
-            arguments, stdin=inline, stdout=output, stderr=subprocess.STDOUT, errors="replace", env=environment
-        ) as process:
-            log, step = _follow(process.stdout or (), is_verbose=is_verbose)
-    if process.returncode:
-        print_stderr(*(f"  {plain(line)}" for line in log if not is_verbose))
-        last = log[-_LINES_KEPT:]
-        hint = f"see the build output above; fix the Dockerfile, or 'build' at {build.place.file}:{build.place.line}"
-        if not Capabilities(docker.platform).runs(platform):
-            hint += (
-                f". Docker needs QEMU to run build steps for {platform}; you can exclude that platform with "
-                "build.platforms"
+        with tempfile.TemporaryFile() as inline:
+            inline.write(build.inline.encode())
+            inline.seek(0)
+            arguments = [*options, f"--iidfile={id_file}", context]
+            return subprocess.Popen(
+                arguments, stdin=inline, stdout=output, stderr=subprocess.STDOUT, errors="replace", env=environment
             )
-        message = f"the build of {build.service} failed{_failure_location(build, step, last)}; nothing was deployed"
-        raise CommandError(ErrorCode.UNAVAILABLE, message, hint, {"output": last})
 
 
-def _follow(output: Iterable[str], *, is_verbose: bool) -> tuple[list[str], int]:
+def _finish_all(runs: Sequence[_Run], docker: Docker, *, is_verbose: bool) -> None:
+    """Run the commands at the same time, unless their logs are shown. The first failure ends the others, and raises."""
+
+    def finish(run: _Run) -> bool:
+        return run.finish(f"{run.builds[0].service}: " if len(runs) > 1 else "", is_verbose=is_verbose)
+
+    if is_verbose or len(runs) == 1:
+        failed = next((run for run in runs if not finish(run)), None)
+    else:
+        pool = ThreadPoolExecutor(AT_ONCE_MAX)
+        try:
+            calls = {pool.submit(copy_context().run, finish, run): run for run in runs}
+            failed = next((calls[call] for call in as_completed(calls) if not call.result()), None)
+        finally:
+            for run in reversed(runs):  # Those that wait come first, or they would take a cancelled one's place.
+                run.cancel()
+            pool.shutdown()
+    if failed is not None:
+        print_stderr(*(f"  {plain(line)}" for line in failed.log if not is_verbose))
+        raise _failure(failed, docker)
+
+
+def _failure(run: _Run, docker: Docker) -> CommandError:
+    build, last = run.builds[0], run.log[-_LINES_KEPT:]
+    hint = f"see the build output above; fix the Dockerfile, or 'build' at {build.place.file}:{build.place.line}"
+    if not Capabilities(docker.platform).runs(run.platform):
+        hint += (
+            f". Docker needs QEMU to run build steps for {run.platform}; you can exclude that platform with "
+            "build.platforms"
+        )
+    message = f"the build of {build.service} failed{_failure_location(build, run.step, last)}; nothing was deployed"
+    return CommandError(ErrorCode.UNAVAILABLE, message, hint, {"output": last})
+
+
+def _follow(output: Iterable[str], label: str, *, is_verbose: bool) -> tuple[list[str], int]:
     """Return a build's log, and the classic builder's last step. Meanwhile name each step that takes a while."""
     log: list[str] = []
     step, named = 0, set[str]()
@@ -188,14 +265,18 @@ def _follow(output: Iterable[str], *, is_verbose: bool) -> tuple[list[str], int]
             elif (heading := _HEADING.match(line)) and line not in named:  # BuildKit repeats it after another step.
                 named.add(line)
                 progress.close()
-                progress.enter_context(progress_message(f"  {plain(heading[1])}"))
+                progress.enter_context(progress_message(f"  {label}{plain(heading[1])}"))
     return log, step
 
 
-def _failure_location(build: Build, step: int, output: Iterable[str]) -> str:
+def _dockerfile_text(build: Build) -> str:
+    """Return an empty string if the Dockerfile is remote or unreadable."""
     file = dockerfile(build)
-    text = file.read_text(errors="replace") if file and os.access(file, os.R_OK) else build.inline
-    line = _failed_line(text, step, "\n".join(output))
+    return file.read_text("utf-8-sig", "replace") if file and os.access(file, os.R_OK) else build.inline
+
+
+def _failure_location(build: Build, step: int, output: Iterable[str]) -> str:
+    file, line = dockerfile(build), _failed_line(_dockerfile_text(build), step, "\n".join(output))
     if line is None:
         return ""
     if file and file.is_relative_to(Path.cwd()):

@@ -51,6 +51,18 @@ class Project:
         assert done.exit_code == exit_code, done
         return done.talk + done.output
 
+    def deploy_several(self) -> str:
+        """Deploy two equal builds, and one whose Dockerfile names the second image."""
+        equal = {"args": {"WORD": "1"}, "network": "none"}
+        child = {"dockerfile_inline": "FROM several-two\nRUN echo child >> /page", "network": "none"}
+        usual = {"command": ["sh", "-c", RUN], "network_mode": "none", "stop_signal": "KILL"}
+        services = {name: {**usual, "build": build} for name, build in {"one": equal, "two": equal}.items()}
+        services["child"] = {**usual, "build": child, "depends_on": ["two"]}
+        (file := self.directory / "several.yaml").write_text(json.dumps({"name": "several", "services": services}))
+        done = self.host.agent.run("deploy", str(file))
+        assert done.exit_code == 0, done
+        return done.talk
+
 
 def page_at(host: Host) -> list[str]:
     (container,) = host.running()
@@ -103,6 +115,13 @@ def test_each_build_is_deployed_regardless_of_tags_and_a_rollback_finds_the_prev
         id = host.engine.ask("GET", "/containers/json")[0]["ImageID"].removeprefix("sha256:")[:12]
         assert id in host.docker("images", "-q").split()
         assert any(id in row and host.name in row for row in rows), rows
+
+    said = project.deploy_several()
+    assert "building several-one, several-two for" in said
+    assert said.count("uploaded several-") <= 2
+    for service, words in {"one": ["page", "1"], "two": ["page", "1"], "child": ["page", "1", "child"]}.items():
+        assert first.docker("run", "--rm", "--network=none", f"several-{service}", "cat", "/page").split() == words
+    first.agent.gary("remove", "several")
 
     first.agent.gary("remove", "app")
     hosts.eventually(lambda: not own_tags(first) + own_tags(second), PATIENCE_S, "Gary's tags are removed")

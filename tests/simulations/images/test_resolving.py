@@ -146,6 +146,15 @@ def test_only_what_the_member_lacks_is_uploaded() -> None:
     assert runs(cluster, 2)
 
 
+def test_an_image_with_two_names_is_uploaded_once() -> None:
+    cluster, (web,) = cluster_of(2, 1), SHOP.services
+    spec = replace(SHOP, services=(web, replace(web, name="worker", image="same")))
+    at_hand = dict.fromkeys(("img", "same"), make_image("img"))
+    deploy(cluster, cluster.hosts[0], spec, at_hand=at_hand, built=frozenset(at_hand))
+    assert cluster.counters["uploads"] == 1
+    assert sorted(cluster.running()) == ["web/1", "web/2", "worker/1", "worker/2"]
+
+
 def test_nothing_is_uploaded_that_was_not_offered() -> None:
     artifacts = LocalArtifacts(lambda node, ticket, content: pytest.fail("it was uploaded"), lambda line: None)
     with pytest.raises(CommandError, match="not an image or file that this deploy offered"):

@@ -33,7 +33,7 @@ from gary.core.commands.preconditions import check_not_expelled
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.host.capabilities import Capabilities
-from gary.core.images.artifacts import variant_for
+from gary.core.images.artifacts import key_of, variant_for
 from gary.core.images.io_requests import Find, IssueTicket
 from gary.core.images.tickets import TicketOwner
 from gary.model.errors import ErrorCode
@@ -255,7 +255,9 @@ class _Resolution:
             return answer
         here.supply.stage(id, list(self._offers))
         present = await here.tasks.all_of({offer: here.tasks.io(Find(id, offer)) for offer in self._offers})
-        if lacking := tuple(offer for offer, state in present.items() if not (state.is_loaded or state.is_stored)):
+        # Equal builds give one image several names.
+        absent = {key_of(offer): offer for offer, state in present.items() if not (state.is_loaded or state.is_stored)}
+        if lacking := tuple(absent.values()):
             request = IssueTicket(id, lacking, to_upload=True, owner=here.supply.tickets.register(id, owner))
             answer["uploads"] = list(map(content_out, lacking))
             answer["ticket"] = (await here.tasks.io(request)).to_json()

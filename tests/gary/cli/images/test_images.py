@@ -14,9 +14,11 @@ from gary.cli.connection.client import Client
 from gary.cli.deploy.deploy_wait import DeployWatch, Progress
 from gary.cli.exit_codes import BadInput, NotConverged
 from gary.cli.images import build_contexts, build_plans, build_platforms, building
+from gary.cli.images.build_batches import batches
 from gary.cli.images.copies_wait import wait_for_copies
 from gary.cli.images.docker import Docker
 from gary.cli.images.registry_credentials import DEFAULT_REGISTRY, read_credentials
+from gary.compose import Application
 from gary.docker_client.api_versions import NEWEST_TESTED
 from gary.model.errors import CommandError
 from tests.gary.agent_double import AgentDouble, PreparedCommands
@@ -123,6 +125,85 @@ def test_the_build_log_appears_in_full_only_if_the_build_fails_or_on_request(
     with pytest.raises(CommandError) if exit_code else contextlib.nullcontext():
         building.build_all({found.builds[0]: []}, found.spec, Docker(), is_verbose=is_verbose)
     assert capsys.readouterr().err.splitlines()[1:] == [f"  #1 {number + 1}" for number in range(lines)]
+
+
+def built_together(services: str, *, has_buildx: bool = True, **dockerfiles: str) -> str:
+    """Return the batches, such as ``a=b c | d``. A Dockerfile that is not given has a base of its own."""
+    found = application(services)
+    texts = {build: dockerfiles.get(build.service, f"FROM on{build.context[6:]}") for build in found.builds}
+    planned = batches(texts, {each.name: each.image for each in found.spec.services}, has_buildx=has_buildx)
+    return " | ".join(" ".join("=".join(each.service for each in equal) for equal in batch) for batch in planned)
+
+
+@pytest.mark.parametrize(
+    ("second", "expected"),
+    [
+        ("{context: ., tags: [t]}", "a=b"),
+        ("{context: ., dockerfile: Dockerfile}", "a=b"),
+        ("{context: ., args: [A=1]}", "a b"),
+        ("{context: ., target: t}", "a b"),
+        ("{context: ., dockerfile: other}", "a b"),
+        ("other", "a b"),
+        ("{context: other, additional_contexts: {c: 'service:a'}}", "a | b"),
+        ("{context: other, additional_contexts: {c: 'docker-image://shop-a'}}", "a | b"),
+    ],
+)
+def test_only_builds_with_the_same_inputs_are_equal(second: str, expected: str) -> None:
+    assert built_together(f"a: {{build: .}}, b: {{build: {second}}}") == expected
+
+
+@pytest.mark.parametrize(
+    ("dockerfile", "expected"),
+    [
+        ("FROM python:${VERSION:-3}-slim\nCOPY shop-a /", "a b"),
+        ("FROM shop-a", "a | b"),
+        ("from --platform=$P \\\n  # why\n  docker.io/library/shop-a:latest AS x", "a | b"),
+        ("FROM ${REGISTRY:-x/y}/base:$TAG", "a | b"),
+        ("FROM x\nCOPY --from=shop-a /a /a", "a | b"),
+        ("FROM x\nRUN --mount=from=shop-a,target=/a true", "a | b"),
+        ("ARG BASE\nFROM $BASE", "a | b"),
+        ("", "a | b"),
+    ],
+)
+def test_a_build_waits_for_an_image_that_its_dockerfile_may_name(dockerfile: str, expected: str) -> None:
+    assert built_together("a: {build: {context: a, tags: ['r/base:1']}}, b: {build: b}", b=dockerfile) == expected
+
+
+def test_the_classic_builder_never_makes_a_common_step_twice() -> None:
+    services, bases = "a: {build: a}, b: {build: b}, c: {build: c}", {"a": "FROM x:1", "b": "FROM x:1"}
+    assert built_together(services, has_buildx=False, **bases) == "a c | b"
+    assert built_together(services, has_buildx=True, **bases) == "a b c"
+
+
+def docker_that_builds(home: Path, script: str) -> Application:
+    """Install a Docker whose builds run ``script`` with their ``$context``, and return two equal builds and another."""
+    inspected = json.dumps([{"Id": "0" * 64, "Os": "linux", "Architecture": "amd64"}])
+    builds = f'[ $2 = version ] && exit; PATH=/usr/bin:/bin; cd {home}; echo "$@" >> log; for context; do :; done'
+    cases = f"version) echo linux/amd64;; image) echo '{inspected}';; *) {builds}; {script};;"
+    program(home / "docker", f"case $1 in {cases} esac")
+    (home / "other").mkdir()
+    (home / "other/Dockerfile").write_text("FROM other\n")
+    return application("a: {build: .}, b: {build: {context: ., tags: [t]}}, c: {build: other}", home)
+
+
+@pytest.mark.timeout(30)
+def test_equal_builds_run_once_and_beside_a_different_one(home: Path) -> None:
+    found = docker_that_builds(home, "until [ $(wc -l < log) -ge 2 ]; do sleep 0.01; done")
+    built = building.build_all(dict.fromkeys(found.builds, ()), found.spec, Docker())
+    assert {image: len(variants) for image, variants in built.items()} == {"shop-a": 1, "shop-b": 1, "shop-c": 1}
+    tags = [[word[6:] for word in line.split() if "--tag=" in word] for line in (home / "log").read_text().splitlines()]
+    assert sorted(tags) == [["shop-a", "shop-b", "t"], ["shop-c"]]
+
+
+@pytest.mark.timeout(30)
+def test_a_failed_build_ends_the_others_and_only_its_log_appears(
+    home: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    script = 'echo "in ${context##*/}"; [ "${context##*/}" = other ] && exit 1; exec sleep 60'
+    found = docker_that_builds(home, script)
+    with pytest.raises(CommandError, match="the build of c failed"):
+        building.build_all(dict.fromkeys(found.builds, ()), found.spec, Docker())
+    assert [line for line in capsys.readouterr().err.splitlines() if " in " in line] == ["  in other"]
 
 
 def test_an_image_built_for_the_wrong_platform_is_an_error(home: Path) -> None:
