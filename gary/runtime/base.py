@@ -288,6 +288,13 @@ def unread_reason(service: Service) -> str:
     return f"the service uses {keys}, which needs a newer version of Gary; upgrade Gary on this node"
 
 
+class NetworkLimit(StrEnum):
+    """A setting of the engine or its host that rules out a feature of private networks."""
+
+    PORTS_ON_ONE_ADDRESS = "ports"
+    SEPARATED_CONTAINERS = "icc"
+
+
 @dataclass(frozen=True, slots=True)
 class Capacity:
     """A host's resources and the properties of its container engine.
@@ -296,6 +303,7 @@ class Capacity:
     ``os`` (such as ``linux``), ``labels`` and ``runtimes`` (such as ``runc``). The last two are sorted, and each is
     empty if unknown. ``is_remote`` means that the engine is known to have no access to the agent's files.
     ``ignores_networks``: its containers join no private network. ``socket``: the ``socket_identity`` of a local Docker.
+    ``api_version``: the newest version of Docker's API that it has, or zeros if that does not apply.
     """
 
     cpus: float
@@ -308,6 +316,8 @@ class Capacity:
     is_remote: bool = False
     ignores_networks: bool = False
     socket: str = field(default="", compare=False)
+    api_version: tuple[int, int] = (0, 0)
+    network_limits: tuple[NetworkLimit, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -22,6 +22,7 @@ COMPOSE_SERVICE: Final = "com.docker.compose.service"
 SWARM_STACK: Final = "com.docker.stack.namespace"
 SHARES_DATA: Final = "gary.shares-data"
 """The label of a container that shares a service's data on purpose."""
+_RETRIES_DEFAULT: Final = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +53,8 @@ class OtherContainer:
     - ``starts_at_boot``: the engine starts it after a reboot, even if it was stopped.
     - ``has_succeeded``: it has exited with 0, and the engine remembers no request to stop it.
     - ``has_exited_by_itself``: the engine remembers that exit, and had not signalled it.
+    - ``is_crashing``: the engine waits to restart it after a failure.
+    - ``fails_health_check``: it is not healthy, and its last check has failed.
     """
 
     id: str
@@ -70,6 +73,8 @@ class OtherContainer:
     mounts: tuple[OtherMount, ...] = ()
     has_succeeded: bool = False
     has_exited_by_itself: bool = False
+    is_crashing: bool = False
+    fails_health_check: bool = False
 
     @property
     def may_run(self) -> bool:
@@ -172,7 +177,17 @@ def parse_container(inspected: Mapping[str, Any]) -> OtherContainer:
         starts_at_boot=restart == "always" or (restart == "on-failure" and bool(state.get("ExitCode"))),
         mounts=parse_mounts(inspected),
         has_succeeded=state.get("Status") == "exited" and state.get("ExitCode") == 0,
+        is_crashing=bool(state.get("Restarting") and state.get("ExitCode")),
+        fails_health_check=_fails_health_check(config.get("Healthcheck") or {}, state),
     )
+
+
+def _fails_health_check(check: Mapping[str, Any], state: Mapping[str, Any]) -> bool:
+    """Docker also calls each paused or stopped container unhealthy. Such a one must have used up its retries."""
+    health = state.get("Health") or {}
+    if state.get("Status") != "running":
+        return bool(health.get("FailingStreak", 0) >= (check.get("Retries") or _RETRIES_DEFAULT))
+    return health.get("Status") != "healthy" and any(each["ExitCode"] for each in (health.get("Log") or [])[-1:])
 
 
 def parse_mounts(container: Mapping[str, Any]) -> tuple[OtherMount, ...]:

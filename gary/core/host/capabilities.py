@@ -34,7 +34,7 @@ class Capabilities:
 
     ``platform`` is the native platform, such as ``linux/amd64``. ``runtimes`` are OCI runtimes, such as ``runc``. Both
     are empty while unknown. ``emulates`` lists further platforms that the engine can run. ``subnets``: those in
-    which the host can hold a floating address.
+    which the host can hold a floating address. ``api_version`` and ``network_limits``: see ``Capacity``.
     """
 
     platform: str = ""
@@ -43,6 +43,8 @@ class Capabilities:
     labels: tuple[tuple[str, str], ...] = ()
     emulates: tuple[str, ...] = ()
     subnets: tuple[str, ...] = ()
+    api_version: tuple[int, int] = (0, 0)
+    network_limits: tuple[str, ...] = ()
 
     @property
     def os(self) -> str:
@@ -93,6 +95,8 @@ def capabilities_of(engine: Capacity | None, emulates: Sequence[str], has_gpus: 
         any(name in GPU_RUNTIMES for name in engine.runtimes) if has_gpus is None else has_gpus,
         tuple(label for label in engine.labels if sum(map(len, label)) <= LABEL_LENGTH_MAX)[:LABELS_MAX],
         tuple(emulates),
+        api_version=engine.api_version,
+        network_limits=engine.network_limits,
     )
 
 

@@ -10,6 +10,7 @@ from gary.core.host.host_policy import SERVICES, HostUse, Policy
 from gary.core.host.memory_room import NO_NEED, MemoryNeed, MemoryRoom
 from gary.model.identity import NodeId
 from gary.spec import Constraint, RuntimeName
+from gary.spec.engine_versions import NO_API_NEED, ApiNeed
 
 ZONE = "zone"
 """The node label for a failure domain: nodes that may fail together, such as a rack or an availability zone."""
@@ -37,6 +38,7 @@ class Requirement:
     image_platforms: frozenset[str] = frozenset()
     addresses: tuple[str, ...] = ()
     memory: MemoryNeed = NO_NEED
+    api: ApiNeed = NO_API_NEED
 
     def using(self, memory: MemoryNeed) -> Requirement:
         return self if memory == self.memory else replace(self, memory=memory)

@@ -415,6 +415,8 @@ def _later_room_fields(abilities: Capabilities, policy: Policy, memory: MemoryRo
         *map(list, (abilities.emulates, policy.declines, policy.bind_dirs, policy.sockets, policy.allowed_resources)),
         list(abilities.subnets),
         memory and [memory.total_bytes, memory.free_bytes, memory.guessed_bytes, memory.free_swap_bytes],
+        list(abilities.api_version) if any(abilities.api_version) else [],
+        list(map(str, abilities.network_limits)),
     ]
     while fields and not fields[-1]:
         fields.pop()
@@ -422,8 +424,13 @@ def _later_room_fields(abilities: Capabilities, policy: Policy, memory: MemoryRo
 
 
 def _capabilities(fields: list[Any]) -> Capabilities:
-    readers: tuple[_Reader, ...] = (_text, _texts, _flag, _pairs, _texts, _subnets)
+    readers: tuple[_Reader, ...] = (_text, _texts, _flag, _pairs, _texts, _subnets, _api_version, _texts)
     return Capabilities(*(read(value) for read, value in zip(readers, fields, strict=False)))
+
+
+def _api_version(value: Any) -> tuple[int, int]:
+    major, minor = _list(value) or (0, 0)
+    return _number(major), _number(minor)
 
 
 def _subnets(value: Any) -> tuple[str, ...]:
@@ -450,7 +457,7 @@ def decode_resources(fields: Any) -> AvailableResources:
         free_containers=_signed(containers),
         ports=frozenset((_number(port), _text(protocol)) for port, protocol in _list(ports)),
         accepting=accepting is True,
-        abilities=_shared(_capabilities(fields[9:14] + fields[18:19])),
+        abilities=_shared(_capabilities(fields[9:14] + fields[18:19] + fields[20:22])),
         policy=_shared(Policy(*map(_texts, fields[14:18]))),
         memory=MemoryRoom(*map(_signed, _list(fields[19])[:4])) if any(fields[19:20]) else None,
     )

@@ -161,7 +161,7 @@ class Advertising:
             free_cpus=cpus - reserved.cpus,
             free_memory_bytes=memory - reserved.memory_bytes,
             free_containers=self._settings.containers_max - reserved.containers,
-            ports=reserved.ports,
+            ports=reserved.ports | {(port, "udp")} if (port := self._settings.tunnel_port) else reserved.ports,
             accepting=not self.is_draining,
             abilities=self.abilities(),
             policy=self._settings.policy,

@@ -24,12 +24,22 @@ from gary.core.io.io_requests import (
 from gary.daemon.io_failures import fails_with
 from gary.daemon.networks.peer_addresses import Endpoints
 from gary.daemon.networks.route_mtus import route_limit, with_route_limits
-from gary.network.base import HostNetwork, NetworkFailed, NetworkSettings, PrivateNetwork, ProbingNetwork, Taken, Wanted
+from gary.network.base import (
+    Client,
+    HostNetwork,
+    NetworkFailed,
+    NetworkSettings,
+    PrivateNetwork,
+    ProbingNetwork,
+    Taken,
+    Wanted,
+)
 from gary.runtime.base import Attachment, ContainerRuntime, NetworkPreparer, NetworkRuntime
 from gary.runtime.errors import RuntimeFailure
 
 if TYPE_CHECKING:
     from gary.daemon.replication.fence import Fences
+    from gary.runtime.linux.dockerd_settings import LocalDockerd
 
 CLEANUP_WAIT_S = 0.5
 """How long a change to the networks waits for the engines to remove unused ones."""
@@ -43,6 +53,11 @@ _handler = fails_with(NetworkFailed, RuntimeFailure)
 @runtime_checkable
 class _Reconnecting(Protocol):
     async def reconnect(self, container_id: str, attachments: Sequence[Attachment], mac_address: str) -> None: ...
+
+
+@runtime_checkable
+class _WithDockerd(Protocol):
+    dockerd: LocalDockerd
 
 
 class HostNetworks:
@@ -68,6 +83,7 @@ class HostNetworks:
         """The last applied network configuration, unless the engines still have networks to remove for it."""
         self._cleanup: asyncio.Task[list[str]] | None = None
         self._preparers = [runtime for runtime in runtimes.values() if isinstance(runtime, NetworkPreparer)]
+        self._dockerds = [runtime.dockerd for runtime in runtimes.values() if isinstance(runtime, _WithDockerd)]
         self._in_use: set[tuple[str, str]] = set()
         """The ID and IP range of each network that had containers in the last configuration."""
         self._preparing: set[asyncio.Task[None]] = set()
@@ -82,7 +98,7 @@ class HostNetworks:
         taken: tuple[tuple[str, int], ...] = ()
         try:
             peers = with_route_limits(self._endpoints.of(wanted.peers), self._network_mtu)
-            await self._network.apply(replace(wanted, peers=peers))
+            await self._network.apply(replace(wanted, peers=peers, networks=await self._with_defaults(wanted.networks)))
         except NetworkFailed as error:
             failures.append(str(error))
             taken = error.taken_ports
@@ -98,7 +114,7 @@ class HostNetworks:
     @_handler
     async def answer_names(self, request: AnswerNames) -> None:
         assert self._network is not None
-        await self._network.answer_names(request.networks)
+        await self._network.answer_names(await self._with_defaults(request.networks))
 
     @_handler
     async def reconnect(self, request: ReconnectContainer) -> None:
@@ -135,6 +151,16 @@ class HostNetworks:
             task.cancel()
         if self._fences is not None:
             self._fences.close()
+
+    async def _with_defaults(self, networks: Sequence[PrivateNetwork]) -> tuple[PrivateNetwork, ...]:
+        """Give the engine's DNS servers to the containers without any. As in Docker, their own network queries them."""
+        if not (networks and self._dockerds and (servers := (await self._dockerds[0].settings()).dns)):
+            return tuple(networks)
+
+        def with_servers(client: Client) -> Client:
+            return client if client.resolvers else replace(client, resolvers=servers, may_have_ipv6=True)
+
+        return tuple(replace(each, clients=tuple(map(with_servers, each.clients))) for each in networks)
 
     def _fences_for(self, requests: Sequence[FenceRequest]) -> Fences:
         if self._network is None and any(isinstance(request, PrepareLease) for request in requests):

@@ -15,12 +15,14 @@ from gary.runtime.base import (
 )
 from gary.runtime.docker import networks
 from gary.runtime.docker.connection import START_S_MAX, Connection
+from gary.runtime.linux.dockerd_settings import LocalDockerd
 from gary.runtime.shared_lookups import SharedLookups
 
 
 class Bridges:
-    def __init__(self, connection: Connection) -> None:
+    def __init__(self, connection: Connection, dockerd: LocalDockerd) -> None:
         self._connection = connection
+        self._dockerd = dockerd
         self._request = partial(connection.query, limit_s=START_S_MAX)
         self._lock = asyncio.Lock()
         self._lookups: SharedLookups[str] = SharedLookups()
@@ -49,7 +51,8 @@ class Bridges:
                 return name
             for network in present:  # The settings have changed. Deleting fails while the network is in use.
                 await self._request("DELETE", f"networks/{network['Id']}")
-            await self._request("POST", "networks/create", data=networks.creation(attachment))
+            settings = await self._dockerd.settings()
+            await self._request("POST", "networks/create", data=networks.creation(attachment, settings))
             return name
 
     async def connect(self, container_id: str, further: Sequence[Attachment]) -> None:

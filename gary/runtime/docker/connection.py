@@ -54,6 +54,8 @@ class Connection:
     def __init__(self, url: str, learn: Callable[[Mapping[str, Any]], None]) -> None:
         self.url = url
         self.is_podman = False
+        self.newest_api = 0, 0
+        """The engine's own API version, which may be newer than the negotiated one."""
         self._learn = learn
         self._docker: aiodocker.Docker | None = None
         self._connect_lock = asyncio.Lock()
@@ -204,6 +206,7 @@ class Connection:
                     raise EngineUnavailable(NAME, f"cannot get the engine's version: {error.message}") from error
                 version = api_versions.negotiate(described)
                 self.is_podman = api_versions.is_podman(described)
+                self.newest_api = api_versions.numbers(described["ApiVersion"])
                 self._learn(described)
                 self._docker.api_version = f"v{version}"
             return self._docker

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import math
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
 from enum import Enum, auto
@@ -35,6 +35,7 @@ from gary.runtime.errors import StartRefused
 from gary.runtime.redaction import Confidential, log_values
 from gary.spec import Device, DeviceRequest, Healthcheck, Hook, Port, Service
 from gary.spec.engine_settings import SETTINGS, Kind
+from gary.spec.engine_versions import api_need, lack_of_api
 from gary.spec.model import SettingValue
 from gary.text.untrusted_json import parse_json_object
 
@@ -79,7 +80,6 @@ _NOT_STOPPING: Final = (None, "1", "9", "10", "12")
 
 MALFORMED: Final = (ValueError, LookupError, TypeError, AttributeError, ArithmeticError, RecursionError)
 """The exceptions that parsing a malformed engine response can raise."""
-START_INTERVAL_API: Final = (1, 44)
 STARTING_S: Final = 0.1
 _ANONYMOUS_VOLUME: Final = re.compile(r"[0-9a-f]{64}")
 _LIMITS: Final = {"memory": "Memory", "pids": "PidsLimit"}
@@ -186,20 +186,7 @@ def _unsupported_reason(service: Service, api_version: tuple[int, int]) -> str:
         moved = [port for port in service.ports if port.host not in (None, port.container) or port.host_ip]
         if moved:
             return f"port {moved[0].container} cannot be mapped to another host port or address with network_mode: host"
-    for key, needed in _needed_apis(service):
-        if api_version < needed:
-            return (
-                f"{key} needs engine API {needed[0]}.{needed[1]}; this engine supports "
-                f"{api_version[0]}.{api_version[1]}"
-            )
-    return ""
-
-
-def _needed_apis(service: Service) -> Iterator[tuple[str, tuple[int, int]]]:
-    if service.healthcheck and service.healthcheck.start_interval_s:
-        yield "healthcheck.start_interval", START_INTERVAL_API
-    yield from ((key, SETTINGS[key].api) for key, _ in service.settings)
-    yield from mounts.needed_apis(service.mounts)
+    return lack_of_api(api_need(service), api_version)
 
 
 def executions(hooks: Sequence[Hook]) -> list[dict[str, Any]]:

@@ -31,10 +31,12 @@ from gary.runtime.errors import (
     EngineUnavailable,
     StartRefused,
 )
+from gary.runtime.linux.dockerd_settings import LocalDockerd
 from gary.runtime.linux.host import search_domains
 from gary.runtime.other_containers import COMPOSE_PROJECT, COMPOSE_SERVICE
 from gary.runtime.shared_lookups import SharedLookups
 from gary.spec import Mount, MountType, Service
+from gary.spec.engine_versions import ApiVersion, api_need
 from gary.transfer.images.engine import FoundImage
 
 if TYPE_CHECKING:
@@ -49,12 +51,14 @@ class Creation:
         connection: Connection,
         inventory: Inventory,
         bridges: Bridges,
+        dockerd: LocalDockerd,
         deleting: Callable[[str], None],
         projects: Callable[[], DockerProjects],
     ) -> None:
         self._connection = connection
         self._inventory = inventory
         self._bridges = bridges
+        self._dockerd = dockerd
         self._deleting = deleting
         self._projects = projects
         self._request = partial(connection.query, limit_s=START_S_MAX)
@@ -86,7 +90,8 @@ class Creation:
         """
         async with self._connection.engine(START_S_MAX) as docker:
             service, version = request.service, api_versions.numbers(docker.api_version.removeprefix("v"))
-            body = container_config.configuration(request, version)  # Raises before any volume is created.
+            # This raises before any volume is created.
+            body = container_config.configuration(request, self._connection.newest_api)
             if self._connection.is_podman:
                 await self._check_paths(service)
             if image is None:
@@ -104,7 +109,8 @@ class Creation:
             # containers.
             for attachment in () if self._connection.is_podman else request.attachments[:1]:
                 await self._bridges.ensure(attachment)
-                networks.attach(body, attachment, await asyncio.to_thread(search_domains))
+                domains = list((await self._dockerd.settings()).dns_search) or await asyncio.to_thread(search_domains)
+                networks.attach(body, attachment, domains)
                 networks.add_fallback_dns(body, request.attachments, version)
                 networks.set_hostname(body, request.name)
             if service.mac_address:
@@ -114,14 +120,14 @@ class Creation:
                 container_config.executions(service.pre_stop)
             )
             parameters = {"name": request.name} | ({"platform": service.platform} if service.platform else {})
-            created = await self._send(parameters, body)
+            created = await self._send(parameters, body, max(version, api_need(service)[0]))
             container_id = str(created["Id"])
             if warning := container_config.warning_in(created):
                 remember(self._inventory.warnings, container_id, warning)
             return container_id
 
-    async def _send(self, parameters: Mapping[str, str], body: Mapping[str, Any]) -> Any:
-        """Send ``containers/create``, and return the response. The caller limits the time.
+    async def _send(self, parameters: Mapping[str, str], body: Mapping[str, Any], api: ApiVersion) -> Any:
+        """Send ``containers/create`` with this ``api``, and return the response. The caller limits the time.
 
         The engine's first container is created without log options, and again with a limit if it got none.
         """
@@ -129,7 +135,8 @@ class Creation:
 
         async def create_with(settings: Mapping[str, Any]) -> Any:
             data = {**body, "HostConfig": {**body["HostConfig"], **settings}}
-            return await request("POST", "containers/create", params=parameters, data=data)
+            path = f"v{api[0]}.{api[1]}/containers/create"
+            return await request("POST", path, params=parameters, data=data, versioned_api=False)
 
         if "LogConfig" in body["HostConfig"]:
             return await create_with({})

@@ -6,7 +6,7 @@ tmpfs options.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import Any, Final
 
 from gary.runtime.base import is_helper_volume, volume_name
@@ -14,11 +14,10 @@ from gary.spec import Mount, MountType
 from gary.spec.limits import CREATE_HOST_PATH, PROPAGATIONS, SELINUX_MODES
 
 _RECURSIONS: Final = {
-    "recursive=disabled": ("NonRecursive", (1, 40)),
-    "recursive=writable": ("ReadOnlyNonRecursive", (0, 0)),  # Older engines always behave this way.
-    "recursive=readonly": ("ReadOnlyForceRecursive", (1, 44)),
+    "recursive=disabled": "NonRecursive",
+    "recursive=writable": "ReadOnlyNonRecursive",  # Older engines always behave this way.
+    "recursive=readonly": "ReadOnlyForceRecursive",
 }
-_SUBPATH_API: Final = (1, 45)
 
 
 def configuration(mounts: Sequence[Mount], application: str) -> dict[str, Any]:
@@ -55,17 +54,9 @@ def probe(image: str, path: str) -> dict[str, Any]:
     return {"Image": image, "HostConfig": {"Mounts": mounts}}
 
 
-def needed_apis(mounts: Sequence[Mount]) -> Iterator[tuple[str, tuple[int, int]]]:
-    """Yield each mount option that older engines would ignore, with the API version that it requires."""
-    for mount in mounts:
-        if mount.subpath:
-            yield "volume.subpath", _SUBPATH_API
-        yield from (("bind.recursive", _RECURSIONS[flag][1]) for flag in mount.flags if flag in _RECURSIONS)
-
-
 def _entry(mount: Mount, application: str) -> dict[str, Any]:
     bind: dict[str, Any] = _non_empty(Propagation=next((flag for flag in mount.flags if flag in PROPAGATIONS), ""))
-    bind |= {_RECURSIONS[flag][0]: True for flag in mount.flags if flag in _RECURSIONS}
+    bind |= {_RECURSIONS[flag]: True for flag in mount.flags if flag in _RECURSIONS}
     # If the volume was pruned just now, the engine creates it again. Without its options it would be empty.
     driver = {"Name": "local", "Options": dict(mount.options)} if is_helper_volume(mount.external_name) else {}
     own = {

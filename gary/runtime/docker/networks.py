@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from gary.network.base import bridge, default_host_name, gateway_of, network_at, router_of
 from gary.runtime.base import Attachment
+from gary.runtime.linux.dockerd_settings import DockerdSettings
 
 LABEL_NETWORK: Final = "gary.network"
 _NO_CONTAINER: Final = "gary.invalid"
@@ -16,7 +17,7 @@ _ENDPOINT_MAC_API: Final = (1, 44)
 _DOCKER_26_API: Final = (1, 45)
 
 
-def creation(attachment: Attachment) -> dict[str, Any]:
+def creation(attachment: Attachment, settings: DockerdSettings) -> dict[str, Any]:
     """Return the request body of ``networks/create``. It reserves the address of Gary's router.
 
     Gary assigns the container addresses itself.
@@ -36,7 +37,7 @@ def creation(attachment: Attachment) -> dict[str, Any]:
         "Labels": {LABEL_NETWORK: attachment.network},
         "Options": {
             "com.docker.network.bridge.name": bridge(attachment.network),
-            "com.docker.network.driver.mtu": str(attachment.mtu),
+            "com.docker.network.driver.mtu": str(settings.limited_mtu(attachment.mtu)),
         },
     }
 
@@ -65,15 +66,15 @@ def private_ids(container: Mapping[str, Any]) -> tuple[str, ...]:
     return tuple(sorted(filter(None, (network_at(name) for name, at in places.items() if at.get("IPAddress")))))
 
 
-def attach(body: dict[str, Any], attachment: Attachment, host_domains: Sequence[str]) -> None:
+def attach(body: dict[str, Any], attachment: Attachment, default_domains: Sequence[str]) -> None:
     """Add the network to the ``containers/create`` request ``body``, with Gary's router as the DNS server.
 
-    The DNS search list is the network's domain, followed by the service's ``dns_search`` or else the host's domains.
+    The DNS search list is the network's domain, followed by the service's ``dns_search`` or else ``default_domains``.
     """
     name = bridge(attachment.network)
     domains = [
         attachment.search,
-        *(domain for domain in body["HostConfig"].get("DnsSearch", host_domains) if domain != "."),
+        *(domain for domain in body["HostConfig"].get("DnsSearch", default_domains) if domain != "."),
     ]
     body["HostConfig"] |= {"NetworkMode": name, "Dns": [router_of(attachment.subnet)], "DnsSearch": domains}
     body["NetworkingConfig"] = {"EndpointsConfig": {name: endpoint(attachment)}}

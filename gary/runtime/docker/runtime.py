@@ -23,6 +23,7 @@ from gary.runtime.base import (
     Database,
     LogChunk,
     LogWindow,
+    NetworkLimit,
     StartRequest,
     Usage,
     Volume,
@@ -46,6 +47,7 @@ from gary.runtime.errors import (
     RuntimeFailure,
     VolumeKept,
 )
+from gary.runtime.linux.dockerd_settings import LocalDockerd
 from gary.runtime.linux.host import is_in_container, listening_ports
 from gary.spec import Pin
 from gary.transfer.base import Image, RegistryCredentials
@@ -91,9 +93,15 @@ class DockerRuntime:
         self._logs = LogReader(connection, self._inventory)
         self._pulls = Pulls(connection, pull_silence_s_max, lambda: self.data_root)
         self._images = DockerImages(connection, self._pulls.pull_now, registry_s_max)
-        self._bridges = Bridges(connection)
+        self.dockerd = LocalDockerd(proc)
+        self._bridges = Bridges(connection, self.dockerd)
         self._creation = Creation(
-            connection, self._inventory, self._bridges, lambda id: self._events.expect(id, "destroy"), self.projects
+            connection,
+            self._inventory,
+            self._bridges,
+            self.dockerd,
+            lambda id: self._events.expect(id, "destroy"),
+            self.projects,
         )
         self._lifecycle = Lifecycle(
             connection,
@@ -141,7 +149,19 @@ class DockerRuntime:
                 is_remote=self._is_remote,
                 ignores_networks=self._connection.is_podman,
                 socket="" if self._connection.is_podman else socket_identity(self._url),
+                api_version=self._connection.newest_api,
+                network_limits=await self._network_limits(),
             )
+
+    async def _network_limits(self) -> tuple[NetworkLimit, ...]:
+        if self._is_remote or self._connection.is_podman:
+            return ()
+        settings = await self.dockerd.settings()
+        limits = {
+            NetworkLimit.PORTS_ON_ONE_ADDRESS: settings.restricts_ports,
+            NetworkLimit.SEPARATED_CONTAINERS: settings.separates_containers,
+        }
+        return tuple(limit for limit, applies in limits.items() if applies)
 
     async def ping(self) -> None:
         await self._connection.ping()

@@ -99,3 +99,24 @@ def test_a_take_over_ends_with_the_record_of_its_host_or_with_its_instance():
     assert unfinished([RECORD], {RECORD.instance}) == RECORD
     assert unfinished([replace(RECORD, is_done=True), RECORD], {RECORD.instance}) is None
     assert unfinished([RECORD], {"ef" * 16}) is None
+
+
+@pytest.mark.parametrize(
+    ("status", "health", "streak", "last_exit_code", "fails"),
+    [
+        ("running", "unhealthy", 3, 1, True),
+        ("running", "starting", 0, 1, True),
+        ("running", "healthy", 1, 1, False),
+        ("running", "unhealthy", 0, 0, False),  # It has just been unpaused.
+        ("paused", "unhealthy", 0, 0, False),
+        ("exited", "unhealthy", 1, 1, False),
+        ("exited", "unhealthy", 3, 1, True),
+    ],
+)
+def test_only_failed_checks_make_a_container_unhealthy(status, health, streak, last_exit_code, fails):
+    state = {
+        "Status": status,
+        "Health": {"Status": health, "FailingStreak": streak, "Log": [{"ExitCode": last_exit_code}]},
+    }
+    inspected = {"Id": "a", "Name": "a", "Image": "i", "Config": {"Image": "i"}, "HostConfig": {}, "State": state}
+    assert parse_container(inspected).fails_health_check is fails

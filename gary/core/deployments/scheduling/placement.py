@@ -21,6 +21,7 @@ from gary.core.host.resources import AvailableResources, Requirement
 from gary.model.identity import DeploymentId, NodeId, Slot, index_of, rendezvous
 from gary.spec import Constraint, Mode, RuntimeName, Service
 from gary.spec.derived import derived
+from gary.spec.engine_versions import api_need, lack_of_api
 from gary.spec.floating_addresses import lan_addresses, needs_local_replica
 from gary.spec.platforms import architecture
 
@@ -73,6 +74,7 @@ def requirement(service: Service) -> Requirement:
             () if service.pin is None else (variant.platform for variant in service.pin.variants)
         ),
         addresses=lan_addresses(service) if needs_local_replica(service) else (),
+        api=api_need(service),
     )
 
 
@@ -111,6 +113,8 @@ def objection(needed: Requirement, available: AvailableResources) -> str | None:
     declined = available.policy.objection(needed.use, is_process=is_process)
     unable = declined or available.abilities.lack(needed.platforms, needed.engine_runtime, gpus=needed.gpus)
     unable = unable or available.abilities.lack_of_subnet(needed.addresses)
+    if needed.api[1] and any(present := available.abilities.api_version) and not is_process:
+        unable = unable or lack_of_api(needed.api, present)
     return unable or (None if is_process else _platform_mismatch(needed.image_platforms, available.abilities))
 
 

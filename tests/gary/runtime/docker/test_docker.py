@@ -25,6 +25,7 @@ from gary.runtime.docker.runtime import DockerRuntime
 from gary.runtime.errors import EngineUnavailable, ImageMissing, NameTaken, StartRefused, VolumeKept
 from gary.runtime.testing import PATIENCE_S, Bench, exited, is_found, until, written
 from gary.spec import Healthcheck, Mount, MountType, Port, Resources, Service
+from gary.spec.engine_versions import START_INTERVAL_API
 from tests.engines.engines import IMAGE, Engine, single_engine
 from tests.engines.requirement import require_engines
 from tests.gossip.connections.sockets import ClockAhead, run_with_clock
@@ -244,7 +245,7 @@ class TestFields:
     async def test_a_start_interval_is_honoured_or_refused(self, engine: Engine, bench: Bench) -> None:
         runtime = bench.open()
         request = bench.request(healthcheck=Healthcheck(("CMD", "true"), start_period_s=60, start_interval_s=0.1))
-        if api_versions.numbers(engine.ask("GET", "/version")["ApiVersion"]) < container_config.START_INTERVAL_API:
+        if api_versions.numbers(engine.ask("GET", "/version")["ApiVersion"]) < START_INTERVAL_API:
             with pytest.raises(StartRefused, match="start_interval needs engine API"):
                 await runtime.start(request)
         else:
