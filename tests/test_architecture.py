@@ -238,9 +238,8 @@ def test_there_is_no_import_cycle_between_modules() -> None:
 
 
 DATA_RECORDS = {
-    *("homes", "located", "releases", "home_by_slot", "recorded_homes", "latest_moves", "stopped_on"),
-    *("data_at", "next_turn", "nodes_of", "state.moves"),
-    *("draft.settle", "draft.move", "draft.locate", "draft.release", "draft.cancel_release"),
+    *("volume_claims", "own_claims", "homes", "releases", "home_by_slot", "recorded_homes", "stopped_on"),
+    *("data_at", "next_turn", "sent_to", "nodes_of", "draft.claim", "draft.release", "draft.cancel_release"),
 }
 """The attributes of ``State`` and ``Draft`` that read or write the records of where data is."""
 PLANNED_HOMES = {"plan.homes", "seeding.homes"}
@@ -261,7 +260,9 @@ def test_only_one_package_reads_and_writes_the_records_of_where_data_is() -> Non
     assert {file: used for file, used in found.items() if used} == {}, "use data_places.py and home_records.py"
 
 
-@pytest.mark.parametrize("code", ["group.state.moves", "coming().homes", "a.locations.nodes_of(b)", "draft.move(a)"])
+@pytest.mark.parametrize(
+    "code", ["a.state.volume_claims", "coming().homes", "a.locations.nodes_of(b)", "draft.claim(a)"]
+)
 def test_a_second_reader_or_writer_of_the_data_records_is_noticed(code: str) -> None:
     assert _data_records_in(code)
 

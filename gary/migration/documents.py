@@ -32,7 +32,7 @@ from gary.core.deployments.documents.document_entries import (
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.fact_values import UNREADABLE, pack
 from gary.migration.adjustments import ADJUSTMENTS, registers_fact
-from gary.migration.facts import migrated_value
+from gary.migration.facts import migrated_fact
 from gary.migration.unrecorded_homes import unrecorded_homes
 from gary.model import formats
 from gary.model.identity import NODE_ID_SIZE_BYTES, Generation
@@ -75,7 +75,8 @@ def _is_newest(generation: Generation, facts: Facts) -> bool:
 def _migrated(facts: Facts, report: Report) -> Iterator[tuple[Place, Fact]]:
     for place, fact in sorted(facts.items()):
         try:
-            yield place, replace(fact, value=migrated_value(place, fact.value))
+            new_place, value = migrated_fact(place, fact.value)
+            yield new_place, replace(fact, value=value)
         except _MALFORMED as error:
             report(f"the entry {'/'.join(place)} is invalid: {error}")
             yield place, fact

@@ -14,6 +14,7 @@ from gary.migration import (
     special_values,
     stored_groups,
     trailing_fields,
+    volume_claims,
 )
 from gary.migration.specs import migrated_spec
 from gary.spec import encode
@@ -31,7 +32,6 @@ STEPS: Final[Mapping[str, tuple[Callable[[str, Any], Any], ...]]] = {
     "removed": (special_values.removal,),
     "members": (special_values.membership,),
     "memory": (special_values.memory,),
-    "volumes": (special_values.location,),
     "backups": (trailing_fields.backup,),
     "restores": (trailing_fields.restore,),
     "guests": (access.endpoint,),
@@ -40,17 +40,20 @@ STEPS: Final[Mapping[str, tuple[Callable[[str, Any], Any], ...]]] = {
 """For each kind of fact, the functions that take its key and its unpacked value, and return the next value."""
 
 
-def migrated_value(place: Place, raw: bytes) -> bytes:
-    """Return the value of the fact at ``place`` in format 9. Raises one of ``UNREADABLE`` if it is malformed.
+def migrated_fact(place: Place, raw: bytes) -> tuple[Place, bytes]:
+    """Return the place and value of a fact in format 9. Raises one of ``UNREADABLE`` if it is malformed.
 
     An empty value is a placeholder in every format.
     """
     kind, key = place
     if raw and kind == SPECS:
-        return encode(migrated_spec(unpack(raw)))
+        return place, encode(migrated_spec(unpack(raw)))
+    if raw and volume_claims.has_claims(place):
+        place, claims = volume_claims.as_claims(place, unpack(raw))
+        return place, pack(claims)
     if not raw or kind not in STEPS:
-        return raw
+        return place, raw
     value = unpack(raw)
     for step in STEPS[kind]:
         value = step(key, value)
-    return pack(value)
+    return place, pack(value)

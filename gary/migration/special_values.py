@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from gary.migration.trailing_fields import completed
 
-_TURN_OF_RUN: Final = 1 << 20
+TURN_OF_RUN: Final = 1 << 20
 _NO_HOST: Final = "0" * 32
 _NO_MONITOR_S: Final = 0.001
 _DEFAULT_EVERY_S: Final = 60
@@ -32,15 +32,10 @@ def memory(key: str, fields: list[Any]) -> list[Any]:
     return [turn, instance, "" if host == _NO_HOST else host, *rest]
 
 
-def location(key: str, fields: list[Any]) -> list[Any]:
-    """The turn of a run's claim stays, so that its rank does."""
-    return completed(fields, 5, ["", fields[4] == _TURN_OF_RUN])
-
-
 def retained_homes(homes: Any) -> Any:
     if not isinstance(homes, list) or not all(isinstance(home, list) and len(home) >= 6 for home in homes):
         return homes
-    return [completed(home, 6, ["", False, "", "", home[2] == _TURN_OF_RUN]) for home in homes]
+    return [completed(home, 6, ["", False, "", "", home[2] == TURN_OF_RUN]) for home in homes]
 
 
 def removal(key: str, is_first_hand: Any) -> list[str]:

@@ -12,6 +12,7 @@ from gary.runtime.base import StartRequest, volume_name
 from gary.spec import Mode, Mount, MountType, Partition
 from gary.storage.base import AppendChanges, PutSnapshot, Write
 from simulations.checkers.base import Checker
+from simulations.checkers.documents import confirmed_homes, moves_of
 from simulations.checkers.expected import colocated_slots, is_expected
 from simulations.checkers.membership import expelled
 from simulations.cluster import Cluster
@@ -300,7 +301,7 @@ def _was_done_before(order: IssuedCommand, at_s: float) -> bool:
 def _has_heard_of_moves(host: Host, id: DeploymentId, slots: set[Slot]) -> bool:
     """Whether the host's document records that an operator has moved or released one of ``slots``."""
     deployment = None if host.agent is None else host.agent.deployments.get(id)
-    return deployment is not None and any(m.slot in slots and m.turn > 0 for m in deployment.state.moves)
+    return deployment is not None and any(turn for slot in slots for turn, _ in moves_of(deployment.state, slot))
 
 
 def _gives_up(order: IssuedCommand, home: Home, sharing: set[Slot]) -> bool:
@@ -322,4 +323,4 @@ def _mentions(host: Host, id: DeploymentId, slot: Slot, node: NodeId) -> bool:
     if deployment is None:
         return False
     state = deployment.state
-    return state.promise(node, slot) is not None or any((home.slot, home.node) == (slot, node) for home in state.homes)
+    return state.promise(node, slot) is not None or (node, slot) in confirmed_homes(state)

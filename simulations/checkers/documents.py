@@ -25,9 +25,21 @@ def finished_moves(state: State, target: NodeId) -> set[str]:
     return {reply.id for reply in state.receives if (reply.target, reply.result) == (target, "done")}
 
 
+def confirmed_homes(state: State) -> list[tuple[NodeId, Slot]]:
+    """Return each node that has confirmed a slot's own volume, with that slot. The highest turn comes last."""
+    own = sorted((c.turn, c.node, c.slot) for c in state.volume_claims if c.is_confirmed and not c.name)
+    return [(node, slot) for _, node, slot in own]
+
+
+def moves_of(state: State, slot: Slot) -> list[tuple[int, NodeId]]:
+    """Return the turn and target of each order, guess, move or failover of ``slot``, the last one last."""
+    own = (claim for claim in state.volume_claims if (claim.slot, claim.name) == (slot, "") and not claim.is_adopted)
+    return sorted((claim.turn, claim.node) for claim in own if claim.turn or not claim.is_confirmed)
+
+
 def move_target(state: State, slot: Slot) -> NodeId:
     """Return the node to which an operator last moved ``slot``, or an empty string."""
-    return max(((move.turn, move.to) for move in state.moves if move.slot == slot), default=(0, ""))[1]
+    return max(moves_of(state, slot), default=(0, ""))[1]
 
 
 def active_groups(state: State) -> list[GroupEntry]:

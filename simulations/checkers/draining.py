@@ -13,7 +13,7 @@ from gary.runtime.base import ContainerState
 from gary.spec import Mode, MountType, Partition
 from gary.storage.base import Table, Write
 from simulations.checkers.base import Checker
-from simulations.checkers.documents import active_promises
+from simulations.checkers.documents import active_promises, moves_of
 from simulations.checkers.membership import active_hosts
 from simulations.cluster import Cluster
 from simulations.faults.maintenance import COMMAND_WAIT_S
@@ -158,6 +158,6 @@ def _runs_alone_with_data(state: State, promise: Promise) -> bool:
 
 
 def _was_handed_over(state: State, promise: Promise) -> bool:
-    is_released = (promise.node, promise.slot) in state.releases or any(m.slot == promise.slot for m in state.moves)
+    is_released = (promise.node, promise.slot) in state.releases or moves_of(state, promise.slot)
     is_replaced = any(promise.node in other.instead_of for other in active_promises(state, promise.slot))
     return promise.state is PromiseState.WITHDRAWN and is_replaced and not is_released

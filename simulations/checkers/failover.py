@@ -15,6 +15,7 @@ from gary.model.identity import DeploymentId, Generation, Slot, service_of
 from gary.spec import Partition
 from gary.volumes.replication.snapshots import Store
 from simulations.checkers.base import Checker
+from simulations.checkers.documents import confirmed_homes
 from simulations.checkers.forgotten_votes import has_forgotten_successor
 from simulations.checkers.membership import expelled
 from simulations.checkers.permissions import Permissions, accepts_loss, accepts_two_homes
@@ -319,7 +320,7 @@ def _has_other_writes(writer: Writer, before: Writer) -> bool:
 def _lists(state: State, writer: Writer) -> bool:
     """Whether a document says that the writer's node has run its slot."""
     place = writer.node, writer.run.slot
-    return state.promise(*place) is not None or any((home.node, home.slot) == place for home in state.homes)
+    return state.promise(*place) is not None or place in confirmed_homes(state)
 
 
 def _mode(host: Host, writer: Writer) -> frozenset[Partition]:

@@ -17,7 +17,7 @@ from gary.spec import Partition
 from gary.volumes.replication.snapshots import Store
 from simulations.checkers.base import Checker
 from simulations.checkers.convergence import states_by_deployment
-from simulations.checkers.documents import active_groups, is_former_member
+from simulations.checkers.documents import active_groups, confirmed_homes, is_former_member, move_target
 from simulations.checkers.expected import is_expected
 from simulations.checkers.membership import active_hosts
 from simulations.checkers.replicated_writes import ReplicatedWrites, Writer, Writes, snapshots_of, writes_in
@@ -136,9 +136,8 @@ def waiting_groups(cluster: Cluster) -> Iterator[tuple[Store, bool]]:
         copies = [part.store.newest for part in known if part.store.newest is not None]
         is_live = any(part.voter.node == record.home and part.store.has_live_data for part in known)
         if service.replicate is None:
-            latest = {home.slot: home for home in sorted(newest.state.homes, key=lambda home: home.turn)}
-            homes = (home for home in latest.values() if home.slot != store.name)
-            is_shared = any((home.node, service_of(home.slot)) == (record.home, service.name) for home in homes)
+            latest = {slot: node for node, slot in confirmed_homes(newest.state) if slot != store.name}
+            is_shared = any((node, service_of(slot)) == (record.home, service.name) for slot, node in latest.items())
             if record.home not in there or is_shared:
                 yield store, bool(copies)
             continue
@@ -149,8 +148,7 @@ def waiting_groups(cluster: Cluster) -> Iterator[tuple[Store, bool]]:
         heals = service.partition is Partition.HEAL and len(record.all_voters) == 1 and copies and not has_majority
         has_begun = any(entry.group == store.group for entry in newest.state.groups)
         unable = {host.node for host in active_hosts(cluster) if host.lacks_btrfs}
-        moves = sorted((move.turn, move.to) for move in newest.state.moves if move.slot == store.name)
-        is_misplaced = bool(moves) and moves[-1][1] in unable
+        is_misplaced = move_target(newest.state, store.name) in unable
         if is_misplaced or not (has_begun or is_live) or not ((has_data and has_majority) or heals):
             yield store, is_live or bool(copies)
 

@@ -15,6 +15,7 @@ from gary.core.deployments.documents.members import DocumentMember, MemberRole
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.deployments.volumes.claims import HomeRecord, claims_of
 from gary.core.host.resources import AvailableResources
 from gary.model.identity import Claim, Generation, NodeId, Slot
 from gary.spec import Service, Spec
@@ -50,8 +51,15 @@ def members(*nodes: NodeId) -> dict[NodeId, DocumentMember]:
     return {node: DocumentMember(MemberRole.MEMBER, node) for node in nodes}
 
 
-def state(*promises: Promise, specs: Mapping[Generation, Spec] | None = None, **fields: Any) -> State:
-    given = {"members": members(*NODES[:3]), **fields}
+def claims(*records):
+    """Return the claims of home records, and the other claims as they are."""
+    return tuple(c for each in records for c in (claims_of(each) if isinstance(each, HomeRecord) else (each,)))
+
+
+def state(
+    *promises: Promise, specs: Mapping[Generation, Spec] | None = None, homes=(), moves=(), **fields: Any
+) -> State:
+    given = {"members": members(*NODES[:3]), "volume_claims": claims(*homes, *moves), **fields}
     return State(specs={G1: spec()} if specs is None else specs, promises=promises, **given)
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from gary.core.deployments.volumes.volume_locations import HomeRecord
+from gary.core.deployments.volumes.claims import HomeRecord
 from gary.core.io.data_requests import DataOwner
 from gary.core.io.snapshot_requests import (
     DiscardLiveData,

@@ -34,9 +34,9 @@ from gary.core.deployments.volumes.borrowed_data import (
     slots_using,
 )
 from gary.core.deployments.volumes.chosen_locations import record_locations
+from gary.core.deployments.volumes.claims import VolumeClaim
 from gary.core.deployments.volumes.data_findings import DataFinding
 from gary.core.deployments.volumes.data_places import data_on
-from gary.core.deployments.volumes.volume_locations import Location
 from gary.core.volumes.moves.node_interface import MovingNode
 from gary.model.errors import CommandError
 from gary.model.identity import DeploymentId, NodeId, index_of, rendezvous
@@ -67,7 +67,7 @@ class _Application:
 
     spec: Spec | None
     data: Mapping[str, NamedData]
-    written: Sequence[Location] = ()
+    written: Sequence[VolumeClaim] = ()
     settled: set[str] | None = None
     answers: dict[tuple[str, str], _Answer] = field(default_factory=dict)
 
@@ -164,7 +164,7 @@ class Borrowers:
     # The borrower's part
 
     def _follow(
-        self, deployment: Deployment, data: NamedData, loan: Location, wake_up: WakeUp
+        self, deployment: Deployment, data: NamedData, loan: VolumeClaim, wake_up: WakeUp
     ) -> Iterator[DataFinding]:
         here, node = self._node, node_of(deployment.state, data)
         if self._is_responsible(deployment, data):
@@ -188,7 +188,7 @@ class Borrowers:
         is_first = rendezvous(deployment.id, live_members(state, deployment.view()))[:1] == [here.node]
         return is_first or (not node and bool(state.promises_of(here.node)))
 
-    def _lenders_node(self, id: DeploymentId, data: NamedData, loan: Location, *, age_max_s: float) -> NodeId | None:
+    def _lenders_node(self, id: DeploymentId, data: NamedData, loan: VolumeClaim, *, age_max_s: float) -> NodeId | None:
         """Return where the lender has the data. It is empty if the lender cannot say, and None until it has."""
         lender = self._node.deployments.get(lending_deployment(loan))
         if lender is not None:
@@ -203,11 +203,11 @@ class Borrowers:
         answer = self._applications[id].answers.get((data.name, loan.lender), _Answer())
         return answer.node if self._node.clock.now - answer.at_s < age_max_s else None
 
-    def _members_of(self, loan: Location) -> list[NodeId]:
+    def _members_of(self, loan: VolumeClaim) -> list[NodeId]:
         cluster = self._node.cluster
         return [node for node in cluster.responsible(lending_deployment(loan)) if node in cluster.alive][:ASKED_MAX]
 
-    def _ask_if_due(self, id: DeploymentId, data: NamedData, loan: Location) -> None:
+    def _ask_if_due(self, id: DeploymentId, data: NamedData, loan: VolumeClaim) -> None:
         here = self._node
         answer = self._applications[id].answers.setdefault((data.name, loan.lender), _Answer())
         is_due = not answer.is_awaited and here.clock.now - answer.at_s >= ASK_AGAIN_S
@@ -215,7 +215,7 @@ class Borrowers:
             answer.is_awaited = True
             here.tasks.start(self._ask(id, data.name, loan, answer))
 
-    async def _ask(self, id: DeploymentId, name: str, loan: Location, answer: _Answer) -> None:
+    async def _ask(self, id: DeploymentId, name: str, loan: VolumeClaim, answer: _Answer) -> None:
         from gary.core.volumes.data_users import ANSWER_WAIT_S, SALT_SIZE_BYTES, question, read_uses
 
         here, replies = self._node, []

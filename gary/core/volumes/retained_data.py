@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import astuple, replace
 
-from gary.core.deployments.volumes.volume_locations import HomeRecord
+from gary.core.deployments.volumes.claims import HomeRecord
 from gary.core.storage.stored_records import drop_homes, put_homes, read_homes
 from gary.model.identity import DeploymentId, NodeId
 from gary.storage.base import Write

@@ -10,7 +10,7 @@ from gary.core.deployments.documents.fact_values import pack, read_grant, read_s
 from gary.core.deployments.documents.members import Grant
 from gary.core.deployments.networks.addresses import SharedEndpoint
 from gary.core.deployments.networks.routing import Routing
-from gary.migration.facts import migrated_value
+from gary.migration.facts import migrated_fact
 from gary.model.identity import NODE_ID_SIZE_BYTES
 from gary.model.roles import Role
 
@@ -33,9 +33,9 @@ NAMED = replace(WEB, application="shop", host_name="shop-web-1", boot_epoch=3)
 )
 def test_a_grant_keeps_its_role_its_expiry_and_its_creator(old, grant):
     place = "operators", f"life/{'11' * 32}"
-    new = migrated_value(place, pack(old))
+    new = migrated_fact(place, pack(old))[1]
     assert read_grant(place[1], new)[1] == grant
-    assert migrated_value(place, new) == new
+    assert migrated_fact(place, new)[1] == new
 
 
 @pytest.mark.parametrize(
@@ -54,4 +54,4 @@ def test_a_grant_keeps_its_role_its_expiry_and_its_creator(old, grant):
 )
 def test_an_endpoint_keeps_its_names_and_says_whether_it_is_a_previews(old, endpoint):
     place = "guests", f"{NODE}/{WEB.slot}"
-    assert read_shared_endpoints(place[1], migrated_value(place, pack(old))) == (endpoint,)
+    assert read_shared_endpoints(place[1], migrated_fact(place, pack(old))[1]) == (endpoint,)

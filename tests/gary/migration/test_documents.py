@@ -101,7 +101,10 @@ def after(steps):
                     [100 - number, str(G1), 1, "healthy", True, False, [], "", *marks],
                 )
             case "home":
-                write(copy, "homes", f"{node}/web/{other}", [100 - number, number, ["data"], "host"])
+                write(copy, "homes", f"{node}/web/{other}", [100 - number, number, marks, "host"])
+            case "move":
+                write(copy, "moves", f"{node}/web/{other}", [100 - number, NODES[other] if marks else ""])
+                write(copy, "adoptions", f"{node}/web/{other}", [bool(marks)])
             case "break":
                 write(copy, "breaks", node, number)
             case "sync":
@@ -115,12 +118,13 @@ def after(steps):
 
 def meaning(copy):
     state = copy.state
-    return state.format, state.malformed, state.effective, state.spec, state.promises, state.homes, state.members
+    claims = set(state.volume_claims)
+    return state.format, state.malformed, state.effective, state.spec, state.promises, claims, state.members
 
 
 STEPS = st.lists(
     st.tuples(
-        st.sampled_from(["deploy", "promise", "promise", "home", "break", "sync", "sync", "compact"]),
+        st.sampled_from(["deploy", "promise", "promise", "home", "move", "break", "sync", "sync", "compact"]),
         st.integers(0, 2),
         st.integers(0, 2),
         st.lists(st.sampled_from(MARKS), unique=True),

@@ -10,7 +10,7 @@ from gary.core.deployments.containers.crash_records import decode_crash_loop
 from gary.core.deployments.documents.fact_values import pack, read_promise, read_terminal_status, unpack
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.jobs.run_records import decode_runs
-from gary.migration.facts import migrated_value
+from gary.migration.facts import migrated_fact
 from gary.model import reasons
 from gary.model.reasons import Reason, ReasonCode
 from tests.gary.facts import G1, A
@@ -22,7 +22,7 @@ AWAITS = "; it starts again when its dependencies are back"
 
 
 def migrated(kind: str, fields: list[object]) -> bytes:
-    return migrated_value((kind, KEY), pack(fields))
+    return migrated_fact((kind, KEY), pack(fields))[1]
 
 
 def promise(state: str, reason: str) -> Promise:

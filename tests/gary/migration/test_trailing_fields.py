@@ -23,7 +23,7 @@ from gary.core.replication.failover.records import (
     encode_saved,
 )
 from gary.core.storage.stored_records import read_failures
-from gary.migration.facts import migrated_value
+from gary.migration.facts import migrated_fact
 from gary.migration.records import record_writes
 from gary.storage.base import PutRecord, Table
 from gary.storage.memory import MemoryStorage
@@ -36,7 +36,7 @@ HOME = SavedGroup(Store("d", "shop", "g", "db/1"), Voter(A, live=TERM), ("db/1",
 
 
 def fact(kind: str, value: object) -> Any:
-    return unpack(migrated_value((kind, KEY), pack(value)))
+    return unpack(migrated_fact((kind, KEY), pack(value))[1])
 
 
 def record(name: str, value: object) -> bytes:

@@ -37,7 +37,7 @@ else:
     from gary.storage.sqlite import SqliteStorage as open_storage  # noqa: N813
 
 OPERATIONS = ("trust", "invitations", "ps")
-FACTS = ("homes", "moves", "endings", "trials", "rollbacks", "ranges", "subnets", "virtuals", "addresses", "guests")
+FACTS = ("endings", "trials", "rollbacks", "ranges", "subnets", "virtuals", "addresses", "guests")
 LATER_FACTS = ("backups", "groups", "runs")
 """The facts that the writers of earlier formats lack."""
 ASKED_AT_S = 10.0
@@ -108,7 +108,16 @@ def _describe(state: State) -> dict[str, Any]:
         },
         **{kind: json.loads(json.dumps([*map(asdict, getattr(state, kind))], default=str)) for kind in kinds},
         "endings": [{**asdict(each), "reason": str(each.reason)} for each in state.endings],
+        **json.loads(json.dumps(_data_places(state))),
     }
+
+
+def _data_places(state) -> dict[str, Any]:
+    if READS <= 8:
+        return {kind: [*map(asdict, getattr(state, kind))] for kind in ("homes", "moves")}
+    orders = (each for each in state.volume_claims if not (each.name or each.is_confirmed or each.is_adopted))
+    moves = [{"slot": each.slot, "turn": each.turn, "to": each.node} for each in orders]
+    return {"homes": [*map(asdict, state.data.homes)], "moves": moves}
 
 
 def _stored_files(store: Store, deployment: str, state: State) -> list[str]:

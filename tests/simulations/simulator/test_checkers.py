@@ -11,7 +11,7 @@ from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_entries import MAPS
 from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.scheduling import assignment
-from gary.core.deployments.volumes.volume_locations import MoveOrder
+from gary.core.deployments.volumes.claims import order
 from gary.core.io.effects import Effect, Event, Notify, Persist, Reply, StartContainer, StopContainer
 from gary.core.messaging.messages import Snapshot, encode
 from gary.core.storage.stored_records import put_homes
@@ -714,7 +714,7 @@ def test_a_starting_reader_may_stop_only_if_its_writer_was_moved_away(is_moved, 
     there, here = sorted(cluster.hosts, key=lambda host: len(host.engine.present(cluster.clock.now)))
     ((id, deployment),) = here.agent.deployments.items()
     draft = deployment.document.draft()
-    draft.move(MoveOrder("web/1", 1, (there if is_moved else here).node))
+    draft.claim(order("web/1", 1, (there if is_moved else here).node))
     here.storage.write([AppendChanges(id, (deployment.document.commit(draft),))])
     rewrite(cluster, here, "web/1", PromiseState.WITHDRAWN)
     rewrite(cluster, there, "reader/1", PromiseState.FAILING)

@@ -18,9 +18,9 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.service_versions import ServiceVersions
 from gary.core.deployments.networks.network_use import NetworkUse
 from gary.core.deployments.updates.update_records import Updates
+from gary.core.deployments.volumes.claims import order
 from gary.core.deployments.volumes.home_nodes import slots_on_same_host
 from gary.core.deployments.volumes.slot_data import SlotData
-from gary.core.deployments.volumes.volume_locations import MoveOrder
 from gary.model.identity import Generation
 from gary.spec import Constraint, Mode, Mount, MountType, Partition, Service, Spec
 from simulations.checkers.absence import _is_unjustified_withdrawal
@@ -162,7 +162,9 @@ def test_only_a_reader_that_does_not_serve_may_follow_its_released_data_at_once(
     withdrawn = replace(state.promise(host.node, "reader/1"), state=PromiseState.WITHDRAWN)
 
     def is_reported(moved: str, was: PromiseState) -> bool:
-        return _is_unjustified_withdrawal(replace(state, moves=(MoveOrder(moved, 1, "f" * 32),)), host, withdrawn, was)
+        return _is_unjustified_withdrawal(
+            replace(state, volume_claims=(order(moved, 1, "f" * 32),)), host, withdrawn, was
+        )
 
     assert not is_reported("web/1", PromiseState.STARTING)
     assert is_reported("web/1", PromiseState.HEALTHY)

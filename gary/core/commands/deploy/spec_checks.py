@@ -24,8 +24,8 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.proposals import CheckedSpec
 from gary.core.deployments.volumes.chosen_locations import with_locations
+from gary.core.deployments.volumes.claims import VolumeClaim
 from gary.core.deployments.volumes.data_places import stored_data
-from gary.core.deployments.volumes.volume_locations import Location
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import Generation
 from gary.protocol import operations as ops
@@ -43,7 +43,7 @@ class _Change:
     state: State
     command: Command | None
     earlier: Sequence[Spec]
-    locations: Sequence[Location]
+    locations: Sequence[VolumeClaim]
     notes: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
 
@@ -64,7 +64,7 @@ async def check_spec(
     *,
     earlier: Sequence[Spec] = (),
     base: Generation | None = None,
-    locations: Sequence[Location] = (),
+    locations: Sequence[VolumeClaim] = (),
 ) -> CheckedSpec:
     """Return ``spec`` as the deployment's next or first one. Raises ``CommandError``.
 

@@ -81,12 +81,8 @@ class TakeOverPlan:
         """
         containers = tuple((slot, container.name) for slot, container in self.replaced.items())
         draft.take_over(TakeOver(generation.instance, self.node, containers, finished=self.finished))
-        adoptions = {slot: bool(anonymous_volumes(container)) for slot, container in self.replaced.items()}
-        for slot, has_volumes in adoptions.items():
-            draft.adopt(slot, has_volumes=has_volumes)
-        assign_first(
-            State(specs={generation: spec}, adoptions=frozenset(adoptions.items())), draft, self.replaced, self.node
-        )
+        adopted = [slot for slot, container in self.replaced.items() if anonymous_volumes(container)]
+        assign_first(State(specs={generation: spec}), draft, self.replaced, adopted, self.node)
 
 
 def plan_take_over(

@@ -15,8 +15,8 @@ from gary.core.commands.deployment_lookup import held
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.replication.export_plan import LeftCopy, encode_copy
 from gary.core.commands.volume_names import names_of
+from gary.core.deployments.volumes.claims import HomeRecord
 from gary.core.deployments.volumes.retained_records import hostname_in
-from gary.core.deployments.volumes.volume_locations import HomeRecord
 from gary.core.io.snapshot_requests import ListStores
 from gary.core.replication.failover import stages
 from gary.core.replication.failover.protocol import Voter

@@ -147,7 +147,6 @@ def _slots(state: State, view: ClusterView) -> Iterator[SlotFacts]:
         if holder.node not in without:
             alive = {node: view.alive[node] for node in view.alive if node != holder.node}
             without[holder.node] = replace(view, alive=alive)
-        is_written = bool(holder.databases) or (holder.has_anonymous_data and not holder.is_unwritten)
         has_sources = bool(sources(service)) and not holder.has_failed_to_start
         yield {
             "slot": slot,
@@ -155,7 +154,7 @@ def _slots(state: State, view: ClusterView) -> Iterator[SlotFacts]:
             "group": group_of(state, slot),
             "network_owner": network_owner(state, slot, service),
             "places": sorted(assignment_of(state, without[holder.node], slot).places),
-            "has_data": is_written or has_sources or slot in state.data.bound_by_adoption,
+            "has_data": holder.has_unnamed_files or has_sources or slot in state.data.bound_by_adoption,
             "memory": _memory(memory_need(state, slot)),
         }
 

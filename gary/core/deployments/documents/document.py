@@ -19,13 +19,10 @@ network. The facts are decoded into a ``state.State``.
   breaks/<node>, carried/<node>/...      see ``document_entries``; only by <node>
   formats/<node>                         the document's format; only by <node>, which has created it
   early/<node>                           slots whose data has no home record; only by a migration
-  homes/<node>/<slot>                    the slot's data is on <node>; only by <node>
-  takeovers/<node>, adoptions/<node>/... see ``take_over_records`` and ``anonymous_volumes``; only by <node>
+  claims/<node>/<key>                    where volumes are, see ``claims``; only by <node>
+  takeovers/<node>                       see ``take_over_records``; only by <node>
   findings/<node>                        see ``data_findings``; only by <node>
   hostnames/<node>/<slot>                see ``hostname_records``; only by <node>
-  moves/<node>/<slot>                    an operator moved the slot; only by <node>, which received the command
-  redeployed/<node>/<instance>/<slot>    a copy of the home record, see ``Draft.settle``; only by <node>
-  volumes/<node>/<hash>                  see ``volume_locations``; only by <node>
   sends/<node>/<slot>, receives/<node>/<source>/<slot>
                                          see ``move_records``; only by <node>
   groups/<node>/<group>                  see ``failover.records``; only by <node>
@@ -64,10 +61,10 @@ from gary.core.deployments.containers.crash_records import decode_crash_loop
 from gary.core.deployments.documents.decoded_facts import DecodedFacts
 from gary.core.deployments.documents.document_entries import (
     ADDRESSES,
-    ADOPTIONS,
     BACKUPS,
     BREAKS,
     CALLING,
+    CLAIMS,
     CRASHES,
     DRILLS,
     EARLY,
@@ -78,19 +75,16 @@ from gary.core.deployments.documents.document_entries import (
     GUESTS,
     HISTORY,
     HOLDS,
-    HOMES,
     HOSTNAMES,
     LINEAGES,
     LOOPBACKS,
     MEMBERS,
     MEMORY,
-    MOVES,
     NUMBERS,
     OPERATORS,
     PROMISES,
     RANGES,
     RECEIVES,
-    REDEPLOYED,
     REGISTERS,
     RELEASES,
     REMOVED,
@@ -104,7 +98,6 @@ from gary.core.deployments.documents.document_entries import (
     TRIALS,
     VERDICTS,
     VIRTUALS,
-    VOLUMES,
     FactReader,
     Facts,
     Place,
@@ -115,21 +108,16 @@ from gary.core.deployments.documents.document_entries import (
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.fact_values import (
     lamport_in,
-    latest_homes,
     read_address,
-    read_adoption,
     read_calling,
-    read_copy_of_home,
+    read_claims,
     read_early_data,
     read_failure_record,
     read_findings,
     read_format,
     read_grant,
-    read_home,
     read_hostname,
-    read_location,
     read_membership,
-    read_move,
     read_promise,
     read_range,
     read_release,
@@ -260,13 +248,10 @@ class Document:
             specs={generation: spec for generation, spec in known.items() if spec is not None},
             superseded=frozenset(generation for generation, spec in known.items() if spec is None),
             numberings=registers(NUMBERS, lambda key, raw: decode_numbering(key, unpack(raw))),
-            homes=latest_homes([*registers(HOMES, read_home), *registers(REDEPLOYED, read_copy_of_home)]),
+            volume_claims=tuple(claim for claims in registers(CLAIMS, read_claims) for claim in claims),
             hostname_records=registers(HOSTNAMES, read_hostname),
             data_findings=tuple(each for found in registers(FINDINGS, read_findings) for each in found),
-            located=registers(VOLUMES, read_location),
-            moves=registers(MOVES, read_move),
             take_overs=registers(TAKE_OVERS, lambda key, raw: decode_take_over(unpack(raw))),
-            adoptions=frozenset(registers(ADOPTIONS, read_adoption)),
             sends=registers(SENDS, lambda key, raw: decode_move(key.partition("/")[0], unpack(raw))),
             receives=registers(RECEIVES, lambda key, raw: decode_reply(key.partition("/")[0], unpack(raw))),
             groups=registers(GROUPS, lambda key, raw: decode_entry(key.partition("/")[0], unpack(raw))),

@@ -19,20 +19,15 @@ and every reader passes them on, even if it does not know the kind:
   meta/<kind>/<node>/...           a fact of a newer kind; written only by <node>
   meta/formats/<node>              the format that this document may use; the highest value wins
   meta/early/<node>                the slots that the migration has found with data but no home record, and their claims
-  meta/homes/<node>/<slot>         the slot's data is on <node>
+  meta/claims/<node>/<key>         the claims of <node> about where volumes are
   meta/findings/<node>             what <node> has found wrong with the data on its host
   meta/hostnames/<node>/<slot>     the hostname that the slot keeps with its data
   meta/loopbacks/<node>/<slot>     the host whose programs may use the slot's loopback ports
   meta/memory/<node>/<slot>        the memory that the slot was measured to use
-  meta/moves/<node>/<slot>         <node> received an operator command to move the slot
-  meta/redeployed/<node>/<instance>/<slot>
-                                   a copy of the home record, which no removed instance can overwrite
-  meta/volumes/<node>/<hash>       where <node> knows the newest data of a volume or path to be
   meta/sends/<node>/<slot>         <node> moves the slot's group and its data to another node
   meta/receives/<node>/<source>/<slot>
                                    the reply of <node>, which is the target of that move
   meta/takeovers/<node>            a take-over from Docker Compose that <node> has planned or finished
-  meta/adoptions/<node>/<slot>     whether the slot has got anonymous volumes in a take-over
   meta/endings/<node>/<slot>       the slot's container on <node> has exited permanently
   meta/runs/<node>/<slot>          the last runs of a scheduled job on <node>
   meta/holds/<node>/<address>      whether <node> holds a floating address
@@ -86,8 +81,8 @@ BREAKS, CALLING, CARRIED, MEMBERS, META, OPERATORS, PROMISES, RELEASES, REMOVED,
 assert list(MAPS) == sorted(MAPS)
 IMMUTABLE = (REMOVED, SPECS, VERDICTS)
 ADDRESSES = "addresses"
-ADOPTIONS = "adoptions"
 BACKUPS = "backups"
+CLAIMS = "claims"
 CRASHES = "crashes"
 DRILLS = "drills"
 EARLY = "early"
@@ -98,13 +93,10 @@ GROUPS = "groups"
 GUESTS = "guests"
 HISTORY = "history"
 HOLDS = "holds"
-HOMES = "homes"
 HOSTNAMES = "hostnames"
 LOOPBACKS = "loopbacks"
 MEMORY = "memory"
-MOVES = "moves"
 NUMBERS = "numbers"
-REDEPLOYED = "redeployed"
 LINEAGES = "lineages"
 RANGES = "ranges"
 RECEIVES = "receives"
@@ -118,7 +110,6 @@ SUBNETS = "subnets"
 TAKE_OVERS = "takeovers"
 TRIALS = "trials"
 VIRTUALS = "virtuals"
-VOLUMES = "volumes"
 BREAKABLE = (ADDRESSES, GUESTS, PROMISES, SUBNETS)
 """The kinds of facts that become invalid when their node raises its ``breaks`` counter."""
 EPOCH = "epoch"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Collection, Container, Mapping, Sequence
+from dataclasses import astuple
 
 from gary import spec as specs
 from gary.core.deployments.backups import backup_records
@@ -13,12 +14,12 @@ from gary.core.deployments.containers.crash_records import CrashLoop, encode_cra
 from gary.core.deployments.containers.exit_records import TerminalStatus
 from gary.core.deployments.documents.document_entries import (
     ADDRESSES,
-    ADOPTIONS,
     BACKUPS,
     BREAKABLE,
     BREAKS,
     CALLING,
     CARRIED,
+    CLAIMS,
     CRASHES,
     DRILLS,
     ENDINGS,
@@ -29,20 +30,17 @@ from gary.core.deployments.documents.document_entries import (
     GUESTS,
     HISTORY,
     HOLDS,
-    HOMES,
     HOSTNAMES,
     LINEAGES,
     LOOPBACKS,
     MEMBERS,
     MEMORY,
     META,
-    MOVES,
     NUMBERS,
     OPERATORS,
     PROMISES,
     RANGES,
     RECEIVES,
-    REDEPLOYED,
     REGISTERS,
     RELEASES,
     REMOVED,
@@ -57,7 +55,6 @@ from gary.core.deployments.documents.document_entries import (
     TRIALS,
     VERDICTS,
     VIRTUALS,
-    VOLUMES,
     Fact,
     Facts,
     Place,
@@ -96,6 +93,7 @@ from gary.core.deployments.networks.routing import encode_routing
 from gary.core.deployments.scheduling.loopback_records import LoopbackHost, encode_loopback_host
 from gary.core.deployments.scheduling.memory_records import MemoryRecord, encode_memory
 from gary.core.deployments.updates.update_records import Rollback, UpdateStatus
+from gary.core.deployments.volumes.claims import VolumeClaim
 from gary.core.deployments.volumes.data_findings import DataFinding, encode_findings
 from gary.core.deployments.volumes.hostname_records import HostnameRecord
 from gary.core.deployments.volumes.move_records import (
@@ -105,7 +103,6 @@ from gary.core.deployments.volumes.move_records import (
     encode_reply,
 )
 from gary.core.deployments.volumes.take_over_records import TakeOver, encode_take_over
-from gary.core.deployments.volumes.volume_locations import HomeRecord, Location, MoveOrder
 from gary.core.replication.failover.records import GroupEntry, encode_entry
 from gary.model import roles
 from gary.model.identity import Generation, NodeId, Slot
@@ -129,7 +126,6 @@ class Draft:
         self._breaks = breaks
         self._state = state or State()
         self._instance = state.effective.instance if state and state.effective else ""
-        self._is_redeployed = bool(state and (state.removed or state.located))
         self._writes: dict[Place, bytes] = {}
 
     def __bool__(self) -> bool:
@@ -256,17 +252,16 @@ class Draft:
             ]
         )
 
-    def settle(self, home: HomeRecord) -> None:
-        """Record that a slot's data is on this node.
+    def claim(self, *claims: VolumeClaim) -> None:
+        """Record where volumes are. That replaces only what this node has said about the same ones in the same way.
 
-        A node that missed a removal returns with the old document, whose entry may win the merge. So the record also
-        gets a key that only this instance uses.
+        So an order does not erase an old copy, nor a claim a loan. Each instance has its own keys, because a node that
+        has missed a removal returns with the old document, whose entries would win the merge.
         """
-        assert home.node == self._node
-        value = pack([home.turn, home.since, list(home.sources), home.host])
-        self._writes[HOMES, f"{home.node}/{home.slot}"] = value
-        if self._is_redeployed:
-            self._writes[REDEPLOYED, f"{home.node}/{self._instance}/{home.slot}"] = value
+        assert all(claim.node == self._node for claim in claims if claim.is_confirmed)
+        subjects = [[c.name, c.index, c.slot, c.is_confirmed, c.is_adopted, c.lender] for c in claims]
+        key = hashlib.blake2b(pack([self._instance, subjects]), digest_size=8).hexdigest()
+        self._writes[CLAIMS, f"{self._node}/{key}"] = pack([*map(astuple, claims)])
 
     def record_hostname(self, record: HostnameRecord) -> None:
         assert record.node == self._node
@@ -281,23 +276,9 @@ class Draft:
     def record_findings(self, findings: Sequence[DataFinding]) -> None:
         self._writes[FINDINGS, self._node] = pack(encode_findings(findings))
 
-    def locate(self, claim: Location) -> None:
-        """A loan has a key of its own, so that a later claim does not erase the lender."""
-        loan = [claim.lender] if claim.lender else []
-        key = hashlib.blake2b(pack([self._instance, claim.name, claim.index, *loan]), digest_size=8).hexdigest()
-        self._writes[VOLUMES, f"{self._node}/{key}"] = pack(
-            [claim.name, claim.index, claim.node, claim.since, claim.turn, claim.lender, claim.is_of_run]
-        )
-
-    def move(self, move: MoveOrder) -> None:
-        self._writes[MOVES, f"{self._node}/{move.slot}"] = pack([move.turn, move.to])
-
     def take_over(self, record: TakeOver) -> None:
         assert record.node == self._node or not record.is_done
         self._writes[TAKE_OVERS, self._node] = pack(encode_take_over(record))
-
-    def adopt(self, slot: Slot, *, has_volumes: bool) -> None:
-        self._writes[ADOPTIONS, f"{self._node}/{slot}"] = pack([has_volumes])
 
     def report_group(self, entry: GroupEntry) -> None:
         assert entry.record.home == self._node

@@ -33,9 +33,9 @@ from gary.core.deployments.networks.addresses import (
 )
 from gary.core.deployments.networks.routing import decode_routing, valid_ports
 from gary.core.deployments.updates.update_records import Rollback, UpdateStage, UpdateStatus
+from gary.core.deployments.volumes.claims import VolumeClaim
 from gary.core.deployments.volumes.data_findings import DataFinding, decode_findings
 from gary.core.deployments.volumes.hostname_records import HostnameRecord
-from gary.core.deployments.volumes.volume_locations import HomeRecord, Location, MoveOrder
 from gary.core.storage.stored_records import unpack_or_none
 from gary.model import roles
 from gary.model.identity import Claim, Generation, NodeId, Slot, is_instance, is_node_id
@@ -232,20 +232,19 @@ def promise_details(promise: Promise) -> dict[str, Any]:
     return {**known, **(unpack(promise.further) if promise.further else {})}
 
 
-def read_home(key: str, raw: bytes) -> HomeRecord:
-    node, _, slot = key.partition("/")
-    turn, since, sources, host, *_ = unpack(raw)
-    return HomeRecord(_node(node), _slot(slot), _count(turn), _count(since), tuple(map(str, sources)), str(host))
+def read_claims(key: str, raw: bytes) -> tuple[VolumeClaim, ...]:
+    return tuple(_claim(_node(key.partition("/")[0]), fields) for fields in unpack(raw))
 
 
-def read_copy_of_home(key: str, raw: bytes) -> HomeRecord:
-    node, _, slot = key.split("/", 2)
-    return read_home(f"{node}/{slot}", raw)
-
-
-def latest_homes(homes: Sequence[HomeRecord]) -> tuple[HomeRecord, ...]:
-    ordered = sorted(homes, key=lambda home: (home.node, home.slot, home.turn, home.since, len(home.sources)))
-    return tuple({(home.node, home.slot): home for home in ordered}.values())
+def _claim(author: NodeId, fields: Sequence[Any]) -> VolumeClaim:
+    name, index, node, since, turn, lender, is_of_run, slot, is_confirmed, host, is_adopted, *_ = fields
+    if is_confirmed is True and node != author:
+        raise ValueError("invalid claim to a volume: only its own node may confirm it")
+    place = str(name), str(index), _node(node) if node else "", _count(since), _count(turn)
+    user = _slot(str(slot)) if slot or is_confirmed is True or not name else ""
+    return VolumeClaim(
+        *place, str(lender), is_of_run is True, user, is_confirmed is True, str(host), is_adopted is True
+    )
 
 
 def read_hostname(key: str, raw: bytes) -> HostnameRecord:
@@ -258,17 +257,6 @@ def read_hostname(key: str, raw: bytes) -> HostnameRecord:
 
 def read_findings(key: str, raw: bytes) -> tuple[DataFinding, ...]:
     return decode_findings(_node(key), unpack(raw))
-
-
-def read_adoption(key: str, raw: bytes) -> tuple[Slot, bool]:
-    has_volumes, *_ = unpack(raw)
-    return _slot(key.partition("/")[2]), has_volumes is True
-
-
-def read_location(key: str, raw: bytes) -> Location:
-    name, index, node, since, turn, lender, is_of_run, *_ = unpack(raw)
-    node = _node(node) if node else ""
-    return Location(str(name), str(index), node, _count(since), _count(turn), str(lender), is_of_run is True)
 
 
 def read_terminal_status(key: str, raw: bytes) -> TerminalStatus:
@@ -300,12 +288,6 @@ def read_rollback(key: str, raw: bytes) -> Rollback:
     origin, before, reason, *_ = unpack(raw)
     origin, before = (Generation.parse(str(text)) for text in (origin, before))
     return Rollback(_node(node), service, origin, before, str(reason)[:REASON_LENGTH_MAX])
-
-
-def read_move(key: str, raw: bytes) -> MoveOrder:
-    _, _, slot = key.partition("/")
-    turn, to, *_ = unpack(raw)
-    return MoveOrder(_slot(slot), _count(turn), _node(to) if to else "")
 
 
 def read_range(key: str, raw: bytes) -> RangeClaim:

@@ -62,9 +62,22 @@ class Promise:
         return self.reason.code
 
     @property
+    def has_data_outside_volumes(self) -> bool:
+        """Whether the slot has data here that no volume has, such as a database in its container's own layer.
+
+        Only this lists the kinds of such data. Placement, ties, drains, stops and predictions all follow from it.
+        """
+        return bool(self.databases)
+
+    @property
     def has_unnamed_data(self) -> bool:
-        """Whether the slot may have data here that the spec does not show: in anonymous volumes or in its container."""
-        return self.has_anonymous_data or bool(self.databases)
+        """Whether the slot may have data here that the spec does not show, now or later."""
+        return self.has_anonymous_data or self.has_data_outside_volumes
+
+    @property
+    def has_unnamed_files(self) -> bool:
+        """Whether it may have written some of that already."""
+        return (self.has_anonymous_data and not self.is_unwritten) or self.has_data_outside_volumes
 
     @property
     def is_slow_to_start(self) -> bool:

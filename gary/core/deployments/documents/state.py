@@ -41,12 +41,12 @@ from gary.core.deployments.networks.network_use import NetworkUse
 from gary.core.deployments.scheduling.loopback_records import LoopbackHost
 from gary.core.deployments.scheduling.memory_records import MemoryRecord
 from gary.core.deployments.updates.update_records import Rollback, Updates, UpdateStage, UpdateStatus
+from gary.core.deployments.volumes.claims import VolumeClaim
 from gary.core.deployments.volumes.data_findings import DataFinding
 from gary.core.deployments.volumes.hostname_records import HostnameRecord
 from gary.core.deployments.volumes.move_records import DataMove, DataMoves, MoveReply
 from gary.core.deployments.volumes.slot_data import SlotData
 from gary.core.deployments.volumes.take_over_records import TakeOver, unfinished
-from gary.core.deployments.volumes.volume_locations import HomeRecord, Location, MoveOrder
 from gary.core.replication.failover.records import GroupEntry
 from gary.model import formats
 from gary.model.identity import Claim, Generation, NodeId, Slot, index_of, next_clock, service_of, slot_order
@@ -74,8 +74,7 @@ class State(Derivable):
 
     specs: Mapping[Generation, Spec] = field(default_factory=dict)
     superseded: frozenset[Generation] = frozenset()
-    homes: tuple[HomeRecord, ...] = ()
-    moves: tuple[MoveOrder, ...] = ()
+    volume_claims: tuple[VolumeClaim, ...] = ()
     sends: tuple[DataMove, ...] = ()
     receives: tuple[MoveReply, ...] = ()
     groups: tuple[GroupEntry, ...] = ()
@@ -109,13 +108,10 @@ class State(Derivable):
     void_lamport: int = 0
     """The highest claim number among invalidated promises. A new claim must be higher, so that it differs from them."""
     numberings: tuple[Numbering, ...] = ()
-    located: tuple[Location, ...] = ()
     holds: tuple[AddressHold, ...] = ()
     hostname_records: tuple[HostnameRecord, ...] = ()
     take_overs: tuple[TakeOver, ...] = ()
     data_findings: tuple[DataFinding, ...] = ()
-    adoptions: frozenset[tuple[Slot, bool]] = frozenset()
-    """Whether a slot's anonymous volumes are its data. Only a take-over records that they are not."""
     memory_records: tuple[MemoryRecord, ...] = ()
     loopback_records: tuple[LoopbackHost, ...] = ()
     crash_records: tuple[CrashLoop, ...] = ()
@@ -140,8 +136,8 @@ class State(Derivable):
 
     @cached_property
     def data(self) -> SlotData:
-        records = self.homes, self.moves, self.located, self.adoptions, self.groups
-        promises = self.promises if self.homes or self.located else ()
+        records = self.volume_claims, self.groups
+        promises = self.promises if self.volume_claims else ()
         proven = ((p.node, service_of(p.slot)) for p in promises if p.once_healthy and self.versions.is_current(p))
         return self._reused(SlotData(self.name, self.spec, self.services, self.versions, tuple(proven), *records))
 
@@ -413,11 +409,7 @@ class State(Derivable):
         """
         if all(count <= UNASSIGNED_MAX for count in self._counts.values()):
             return self.replicas
-        known = {
-            slot
-            for slot in (*self.active_promises, *self.data.home_by_slot, *self.data.latest_moves)
-            if self._is_replica(slot)
-        }
+        known = {slot for slot in (*self.active_promises, *self.data.own_claims) if self._is_replica(slot)}
         for name, count in self._counts.items():
             slots = (f"{name}/{index}" for index in range(1, count + 1))
             known.update([*islice((slot for slot in slots if slot not in known), UNASSIGNED_MAX)])

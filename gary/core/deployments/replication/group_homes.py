@@ -7,14 +7,13 @@ released the data (``replicated_groups.is_released``), so each function that wri
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
-from dataclasses import replace
 
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.replication.replicated_groups import GroupSpec, is_released, turn_of
 from gary.core.deployments.volumes.data_moves import services_of
-from gary.core.deployments.volumes.home_records import take_home
+from gary.core.deployments.volumes.home_records import add_sources, take_home
 from gary.core.replication.failover.records import GroupEntry
 from gary.model.identity import NodeId, Slot
 from gary.spec import sources
@@ -39,7 +38,7 @@ def take_group(here: MemberNode, state: State, draft: Draft, spec: GroupSpec) ->
         return turn + 1
     for slot in services:
         if not written[slot].issubset((home := state.data.home_by_slot[slot]).sources):
-            draft.settle(replace(home, sources=tuple(sorted(written[slot].union(home.sources)))))
+            add_sources(draft, home, written[slot])
     return turn
 
 

@@ -121,7 +121,7 @@ def can_continue(state: State, group: GroupSpec, stored: Collection[str]) -> boo
 
 def _may_have_written(state: State, slot: Slot) -> bool:
     has_run = any(promise.once_healthy or promise.has_anonymous_data for promise in state.by_slot.get(slot, ()))
-    return has_run or slot in state.data.recorded_homes or slot in state.data.latest_moves
+    return has_run or slot in state.data.own_claims
 
 
 def group_with(state: State, slot: Slot) -> GroupSpec | None:

@@ -33,7 +33,7 @@ from gary.core.deployments.scheduling.loopback_hosts import stays_on
 from gary.core.deployments.scheduling.placement import ignores_drain
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.core.deployments.volumes.data_places import is_abandoned, stored_data
-from gary.core.deployments.volumes.home_nodes import group_of, home_of, is_stateful, may_adopt, may_have_written, places
+from gary.core.deployments.volumes.home_nodes import group_of, home_of, is_stateful, may_adopt, places
 from gary.model.identity import Slot, service_of, slot_order
 from gary.model.reasons import RESTARTING, Reason
 from gary.runtime.base import Container, ContainerState
@@ -108,10 +108,9 @@ class SlotHandovers:
         self._written = written
         self._caches = {slot for slot in self.anonymous if (own := state.service(slot)) and is_cache(own)}
         self._with_volumes = self.anonymous - self._caches
-        with_databases = (
-            own.slot for own in state.promises_of(self._node.node) if own.databases and may_have_written(state, own)
-        )
-        kept = (slot for slot in with_databases if state.wants(slot) or service_of(slot) in state.stopped_services)
+        others = (own.slot for own in state.promises_of(self._node.node) if own.has_data_outside_volumes)
+        bound = (slot for slot in others if may_adopt(state, slot))
+        kept = (slot for slot in bound if state.wants(slot) or service_of(slot) in state.stopped_services)
         self.anonymous = self._with_volumes.union(kept)
         self._requested_until = {slot: until for slot, until in self._requested_until.items() if until > now}
         for until in self._requested_until.values():

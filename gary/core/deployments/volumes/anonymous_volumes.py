@@ -8,8 +8,8 @@ Only the node knows these volumes, because an image can declare them. It tells t
 - *Written*: the slot *adopts* them for good (``State.data.adopted``), and gets a home like a slot with a named volume.
   A take-over adopts Compose's volumes at once.
 
-An adoption is a fact of the document, because the next deploy would replace the spec. ``State.data.has_data`` counts
-such slots, so they get ordinary home records.
+An adoption is a claim in the document, because the next deploy would replace the spec. ``State.data.has_data`` counts
+such slots, so their nodes confirm their own volumes.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.node_interface import MemberNode
+from gary.core.deployments.volumes.claims import GUESSED_TURN, adoption, order
 from gary.core.deployments.volumes.data_places import is_abandoned
-from gary.core.deployments.volumes.home_nodes import GUESSED_TURN, home_of, may_adopt, may_have_written
+from gary.core.deployments.volumes.home_nodes import home_of, may_adopt, may_have_written
 from gary.core.deployments.volumes.home_records import take_home
 from gary.core.deployments.volumes.move_records import MoveResult
-from gary.core.deployments.volumes.volume_locations import MoveOrder
 from gary.core.deployments.volumes.watched_data import needs
 from gary.core.io.directory_requests import Contents, Directory
 from gary.model.identity import DeploymentId, NodeId, Slot, service_of
@@ -124,11 +124,10 @@ def _may_be_copy(state: State, node: NodeId, slot: Slot) -> bool:
 
 def _adopt(here: MemberNode, state: State, draft: Draft, slot: Slot) -> None:
     """A home from the time of a named volume or of replication counts again, so it must be this node."""
-    draft.adopt(slot, has_volumes=True)
+    draft.claim(adoption(slot))
     service, home = state.service(slot), state.data.home_by_slot.get(slot)
     if service is not None and has_only_anonymous_data(service) and (home is None or home.node != here.node):
-        is_first = slot not in state.data.recorded_homes and slot not in state.data.latest_moves
-        take_home(here, state, draft, slot, (), 0 if is_first else None)
+        take_home(here, state, draft, slot, (), None if slot in state.data.own_claims else 0)
 
 
 def _keep_homes(here: MemberNode, state: State, draft: Draft) -> None:
@@ -140,7 +139,7 @@ def _keep_homes(here: MemberNode, state: State, draft: Draft) -> None:
             if is_stopped_here or _is_in_store_of(state, here.node, slot):
                 take_home(here, state, draft, slot, ())
         elif target := _target_of_finished_move(state, here.node, slot):
-            draft.move(MoveOrder(slot, state.data.next_turn(slot), target))
+            draft.claim(order(slot, state.data.next_turn(slot), target))
         elif (here.node, slot) in state.releases:
             draft.cancel_release(slot)  # The slot is back.
 
@@ -164,12 +163,11 @@ def bind_to_lost_node(state: State, node: NodeId, draft: Draft) -> None:
     """Make ``node`` the home of the slots that wait for it, because its promises end with its membership."""
     for slot in _awaiting(state, node):
         if slot not in state.data.adopted and may_adopt(state, slot) and not state.data.has_data(slot):
-            draft.adopt(slot, has_volumes=True)
-            draft.move(MoveOrder(slot, state.data.next_turn(slot), node))
+            draft.claim(adoption(slot))
+            draft.claim(order(slot, state.data.next_turn(slot), node))
     for slot in (promise.slot for promise in state.promises_of(node)):
-        is_recorded = slot in state.data.home_by_slot or slot in state.data.latest_moves
-        if not is_recorded and home_of(state, slot) == node:
-            draft.move(MoveOrder(slot, GUESSED_TURN, node))
+        if slot not in state.data.own_claims and home_of(state, slot) == node:
+            draft.claim(order(slot, GUESSED_TURN, node))
 
 
 def _awaiting(state: State, node: NodeId) -> Iterator[Slot]:

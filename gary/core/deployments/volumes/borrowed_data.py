@@ -1,8 +1,8 @@
 """Say how an application uses each named volume and host path, and how it follows another one's data. No IO.
 
 On one host, two applications that mount the same name get the same data. In a cluster, the *lender* is the application
-that writes the data and moves it. A *borrower* records the lender's host as the ``Location`` of that data, so the rules
-for its own data place it there. Its *loan* is the latest such record, which also names the lender.
+that writes the data and moves it. A *borrower* claims that data for the lender's host, so the rules for its own
+data place it there. Its *loan* is the latest such claim, which also names the lender.
 
 That name is an opaque ID, and nothing is written to the lender's document. So neither application learns the other's
 name or secrets. While the data's host is up, it alone renews the loan, so an outdated member cannot send the borrower
@@ -17,9 +17,9 @@ from dataclasses import dataclass
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.assignment import assignment_of
 from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.deployments.volumes.claims import VolumeClaim, since_after
 from gary.core.deployments.volumes.home_nodes import home_of, slots_on_same_host
 from gary.core.deployments.volumes.mount_places import place_of
-from gary.core.deployments.volumes.volume_locations import Location, since_after
 from gary.model.identity import DeploymentId, NodeId, Slot, index_of, service_of
 from gary.spec import Mode, Mount, Service, Spec, has_home, sources
 from gary.spec.host_data import host_path_of, source_of
@@ -88,7 +88,7 @@ def named_data(spec: Spec | None) -> dict[str, NamedData]:
     }
 
 
-def places_of(state: State, view: ClusterView, data: NamedData) -> Iterator[Location]:
+def places_of(state: State, view: ClusterView, data: NamedData) -> Iterator[VolumeClaim]:
     """Yield where each replica index uses ``data``: as recorded, or else where its container is."""
     services, locations = data.writers or data.services, state.data.locations
     has_records = data.is_lasting or not data.writers or loan_of(state, data)
@@ -96,11 +96,11 @@ def places_of(state: State, view: ClusterView, data: NamedData) -> Iterator[Loca
     slots |= {index_of(slot): slot for slot in slots_using(state, services) if index_of(slot).isdecimal()}
     for index, slot in sorted(slots.items()):
         if has_records and (claim := locations.find(data.key, index if data.writers else "1")):
-            yield Location(data.key, index, claim.node, claim.since, claim.turn)
+            yield VolumeClaim(data.key, index, claim.node, claim.since, claim.turn)
         elif promise := assignment_of(state, view, slot).holder or next(
             (each for each in state.by_slot.get(slot, ()) if each.old_run), None
         ):
-            yield Location(data.key, index, promise.node, 0, promise.claim.lamport)
+            yield VolumeClaim(data.key, index, promise.node, 0, promise.claim.lamport)
 
 
 def slots_using(state: State, services: Iterable[Service]) -> list[Slot]:
@@ -114,7 +114,7 @@ def nodes_of_other_data(state: State, data: NamedData) -> set[NodeId]:
     slots = {f"{service.name}/1" for service in data.services}
     slots.update(*[slots_on_same_host(state, slot) for slot in slots])
     loan = loan_of(state, data)
-    moving = {data.key, *(each.name for each in state.located if loan and each.lender == loan.lender)}
+    moving = {data.key, *(each.name for each in state.volume_claims if loan and each.lender == loan.lender)}
     claims = (claim for slot in slots for claim in state.data.locations.needed_by(slot))
     adopted = (home_of(state, slot) for slot in slots & state.data.adopted)
     return {*(claim.node for claim in claims if claim.name not in moving), *adopted} - {""}
@@ -124,21 +124,21 @@ def nodes_of_other_data(state: State, data: NamedData) -> set[NodeId]:
 
 
 def lender_name(deployment: DeploymentId, index: str) -> str:
-    """Return the ``Location.lender`` for the data that the replicas with ``index`` write."""
+    """Return the ``VolumeClaim.lender`` for the data that the replicas with ``index`` write."""
     return f"{deployment}/{index}"
 
 
-def lending_deployment(loan: Location | None) -> DeploymentId:
+def lending_deployment(loan: VolumeClaim | None) -> DeploymentId:
     return "" if loan is None else loan.lender.partition("/")[0]
 
 
-def loan_of(state: State, data: NamedData) -> Location | None:
-    loans = (each for each in state.located if each.lender and each.name == data.key and data.may_be_borrowed)
+def loan_of(state: State, data: NamedData) -> VolumeClaim | None:
+    loans = (each for each in state.volume_claims if each.lender and each.name == data.key and data.may_be_borrowed)
     return max(loans, key=lambda each: (each.rank, each.node, each.lender), default=None)
 
 
-def loans_of(state: State, mounted: Iterable[NamedData]) -> list[tuple[NamedData, Location]]:
-    return [(data, loan) for data in mounted if (loan := loan_of(state, data))] if state.located else []
+def loans_of(state: State, mounted: Iterable[NamedData]) -> list[tuple[NamedData, VolumeClaim]]:
+    return [(data, loan) for data in mounted if (loan := loan_of(state, data))] if state.volume_claims else []
 
 
 def node_of(state: State, data: NamedData) -> NodeId:
@@ -147,17 +147,17 @@ def node_of(state: State, data: NamedData) -> NodeId:
     return "" if claim is None else claim.node
 
 
-def loan_records(state: State, data: NamedData, lender: str, node: NodeId, clock: int) -> list[Location]:
+def loan_records(state: State, data: NamedData, lender: str, node: NodeId, clock: int) -> list[VolumeClaim]:
     """Return the records that send all users of ``data`` to the lender's ``node``."""
     locations = state.data.locations
     indexes = {"1", *(claim.index for claim in locations.newest() if claim.name == data.key)}
     return [
-        Location(data.key, index, node, since_after(locations.claims_to((data.key,), index), clock, 1), 1, lender)
+        VolumeClaim(data.key, index, node, since_after(locations.claims_to((data.key,), index), clock, 1), 1, lender)
         for index in sorted(indexes)
     ]
 
 
-def must_follow(state: State, view: ClusterView, data: NamedData, loan: Location, lenders_node: NodeId) -> bool:
+def must_follow(state: State, view: ClusterView, data: NamedData, loan: VolumeClaim, lenders_node: NodeId) -> bool:
     """Whether the borrower must record that the data is on ``lenders_node``.
 
     An operator may have released it from the lender's host. It then stays away while that host is down, and for good if

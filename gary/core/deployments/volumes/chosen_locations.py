@@ -7,15 +7,15 @@ from dataclasses import replace
 
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.volumes.volume_locations import Location
+from gary.core.deployments.volumes.claims import VolumeClaim
 
 
-def with_locations(state: State, chosen: Iterable[Location]) -> State:
+def with_locations(state: State, chosen: Iterable[VolumeClaim]) -> State:
     """Return ``state`` as it will be after ``record_locations``."""
-    return replace(state, located=(*state.located, *added)) if (added := tuple(chosen)) else state
+    return replace(state, volume_claims=(*state.volume_claims, *added)) if (added := tuple(chosen)) else state
 
 
-def record_locations(draft: Draft, chosen: Iterable[Location], clock: int) -> None:
+def record_locations(draft: Draft, chosen: Iterable[VolumeClaim], clock: int) -> None:
     """``clock``: that of the deploy's generation."""
     for location in chosen:
-        draft.locate(replace(location, since=max(location.since, clock)))
+        draft.claim(replace(location, since=max(location.since, clock)))

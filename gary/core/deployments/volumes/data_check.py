@@ -8,9 +8,10 @@ from gary.core.deployments.documents.members import MemberRole
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.node_interface import MemberNode, MissingContent
 from gary.core.deployments.replication.replicated_groups import group_with, replicated_groups, stored_sources
+from gary.core.deployments.volumes.claims import VolumeClaim
 from gary.core.deployments.volumes.data_moves import stopping_moves
 from gary.core.deployments.volumes.home_nodes import home_of
-from gary.core.deployments.volumes.volume_locations import Location, overlaps
+from gary.core.deployments.volumes.volume_locations import overlaps
 from gary.model.identity import DeploymentId, NodeId, Slot, index_of, service_of
 from gary.spec import Service
 from gary.spec.caches import has_only_anonymous_data
@@ -71,7 +72,7 @@ def misplaced_data(
 def _has_unrecorded_data(state: State, slot: Slot) -> bool:
     """Whether the slot may have run before the migration, on a host that nothing in the document names."""
     is_early = any((instance, slot) in state.early_slots for instance in state.instances)
-    return is_early and state.data.has_data(slot) and slot not in state.data.latest_moves and not home_of(state, slot)
+    return is_early and state.data.has_data(slot) and slot not in state.data.own_claims and not home_of(state, slot)
 
 
 def _may_have_adopted_data(state: State, slot: Slot, service: Service) -> bool:
@@ -116,5 +117,5 @@ def unheard_owners(here: MemberNode, id: DeploymentId, state: State) -> frozense
     return frozenset(node for node in state.unheard if node not in here.cluster.left) | reported
 
 
-def described(locations: Iterable[Location], name_of: Callable[[NodeId], str]) -> str:
+def described(locations: Iterable[VolumeClaim], name_of: Callable[[NodeId], str]) -> str:
     return ", ".join(sorted({f"{each.name} on {name_of(each.node)}" for each in locations}))

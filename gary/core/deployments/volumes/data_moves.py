@@ -70,7 +70,7 @@ def obstacle(state: State, view: ClusterView, move: DataMove) -> str:
     for slot in move.slots:
         home = home_of(state, slot)
         is_released = (
-            state.data.has_data(slot) and home != move.source and (bool(home) or slot in state.data.latest_moves)
+            state.data.has_data(slot) and home != move.source and (bool(home) or slot in state.data.own_claims)
         )
         has_rival = any(promise.node != move.source for promise in live_promises(state, view, slot))
         is_on_source = slot in promised or (home == move.source and not state.wants(slot))
@@ -159,7 +159,7 @@ def has_expected_data(state: State, move: DataMove) -> bool:
 
 def former_data(state: State, move: DataMove) -> frozenset[DataMount]:
     """Return the mounts of ``move`` for which its target was the home node at some time."""
-    had = {source for home in state.homes if home.node == move.target for source in home.sources}
+    had = {source for home in state.data.homes if home.node == move.target for source in home.sources}
     bound = {
         path.rstrip("/")
         for service in services_of(state, move.slots).values()

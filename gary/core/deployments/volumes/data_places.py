@@ -1,8 +1,7 @@
 """Tell the rest of Gary where a deployment's data is. No IO.
 
-Home records, moves, locations, releases and the promises of stopped slots each say part of it, and outdate each other.
-Released nodes need all of them, so they stay in the document, but only this package reads and writes them. Other code
-asks this module, ``home_nodes`` or, about one volume, ``State.data.locations``. It writes through ``home_records``.
+Only this package reads and writes the ``claims``. Other code asks this module, ``home_nodes`` or, about one volume,
+``State.data.locations``. It writes through ``home_records``.
 """
 
 from __future__ import annotations
@@ -12,9 +11,9 @@ from dataclasses import replace
 from typing import Protocol
 
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.volumes.claims import HomeRecord, adoption, claims_of
 from gary.core.deployments.volumes.home_nodes import home_of, may_have_written, slots_on_same_host
 from gary.core.deployments.volumes.layer_data import kept_databases
-from gary.core.deployments.volumes.volume_locations import HomeRecord
 from gary.model.identity import NodeId, Slot, service_of
 from gary.spec.caches import has_only_anonymous_data
 
@@ -60,8 +59,8 @@ def volume_nodes(state: State, slot: Slot) -> frozenset[NodeId]:
 
 
 def has_any_data(state: State) -> bool:
-    """Whether any named volume, path or replicated group of the deployment has been on a node."""
-    return bool(state.homes or state.located)
+    """Whether any volume of the deployment has a claim."""
+    return bool(state.volume_claims)
 
 
 def stored_data(state: State) -> Mapping[Slot, StoredData]:
@@ -86,7 +85,7 @@ def newest_data(state: State) -> dict[NodeId, list[str]]:
     stopped = (
         each
         for each in state.stopped_on.items()
-        if (own := state.promise(each[1], each[0])) and (own.has_anonymous_data or not own.databases)
+        if (own := state.promise(each[1], each[0])) and (own.has_anonymous_data or not own.has_data_outside_volumes)
     )
     places |= {(node, f"the anonymous volumes of {slot}") for slot, node in (*running, *stopped)}
     found: dict[NodeId, list[str]] = {}
@@ -97,7 +96,7 @@ def newest_data(state: State) -> dict[NodeId, list[str]]:
 
 def all_copies(state: State) -> tuple[StoredData, ...]:
     """Return all data that slots have ever written, including the copies that moves and releases have left behind."""
-    return state.homes
+    return state.data.homes
 
 
 def stopped_slots(state: State) -> Mapping[Slot, NodeId]:
@@ -124,8 +123,7 @@ def assigned_node(state: State, slot: Slot) -> NodeId | None:
 
     It is empty if the slot may start on any node, and None if there is no such order.
     """
-    order = state.data.latest_moves.get(slot)
-    return None if order is None or slot in state.data.home_by_slot else order.to
+    return None if slot in state.data.home_by_slot else state.data.sent_to(slot)
 
 
 def is_abandoned(state: State, node: NodeId, slot: Slot) -> bool:
@@ -136,5 +134,6 @@ def is_abandoned(state: State, node: NodeId, slot: Slot) -> bool:
 def with_retained(state: State, retained: Iterable[HomeRecord], node: NodeId) -> State:
     """Return ``state`` as it will be once ``node`` has reported the data that an earlier deployment has left."""
     homes = [replace(home, node=home.node or node) for home in retained]
-    adoptions = state.adoptions.union((home.slot, True) for home in homes if home.is_adopted)
-    return replace(state, homes=(*state.homes, *homes), adoptions=adoptions)
+    confirmed = (claim for home in homes for claim in claims_of(home))
+    adopted = (adoption(home.slot) for home in homes if home.is_adopted)
+    return replace(state, volume_claims=(*state.volume_claims, *confirmed, *adopted))

@@ -1,9 +1,9 @@
 """Volume node affinity: decide on which nodes a stateful slot may run. No IO.
 
 A slot whose service writes to a volume or a directory has a *home node*: the node where its container first started,
-and where its data is. That node records this (``state.Home``) before the container starts. The record outlives the
-promise, the epoch and the node's membership, and only an operator can end it (``state.Move``). While the home node is
-down the slot waits for it, because on another node the service would start without its data.
+and where its data is. That node confirms its ``claims`` before the container starts. They outlive the promise, the
+epoch and the node's membership. While the home node is down the slot waits for it, because on another node the service
+would start without its data.
 
 Both sides of a network partition may start a new slot, or deploy the same name. The slot then has two home nodes, and
 the older one wins. The container on the other node keeps running until the slot is healthy on the winner, and is not
@@ -24,34 +24,31 @@ from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.updates.choose_settings import is_job
+from gary.core.deployments.volumes.claims import GUESSED_TURN, HomeRecord
 from gary.core.deployments.volumes.tied_slots import leading_node
-from gary.core.deployments.volumes.volume_locations import HomeRecord, slots_together
+from gary.core.deployments.volumes.volume_locations import slots_together
 from gary.model.identity import NodeId, Slot, index_of, service_of
 from gary.spec import Mode, Partition, Service, sources
 from gary.spec.caches import is_cache
-
-GUESSED_TURN = 0
-"""The ``turn`` of a ``state.Move`` that is not an operator command, but a node's guess of where the data is."""
 
 
 def uses_data(state: State, slot: Slot) -> bool:
     """Whether ``slot`` writes data that is bound to its host, uses such data, or is tied to a slot that may."""
     if state.data.has_data(slot) or service_of(slot) in state.data.sharing:
         return True
-    return bool((state.homes or state.located) and state.data.locations.needed_by(slot))
+    return bool(state.volume_claims and state.data.locations.needed_by(slot))
 
 
 def home_of(state: State, slot: Slot) -> NodeId:
     """Return the node that has the slot's data; empty if the slot is stateless or has not started yet."""
     if not state.data.has_data(slot):
         return ""
-    stated, moved = state.data.home_by_slot.get(slot), state.data.latest_moves.get(slot)
-    if stated is not None:
+    if (stated := state.data.home_by_slot.get(slot)) is not None:
         return stated.node
     if located := state.data.locations.nodes_of(slot):
         return min(located)
-    if moved is not None:
-        return moved.to
+    if (claim := state.data.own_claims.get(slot)) is not None:
+        return claim.node
     return next((promise.node for promise in state.active_promises.get(slot, ()) if _has_written(state, promise)), "")
 
 
@@ -68,7 +65,7 @@ def demoted_home(state: State, node: NodeId, slot: Slot) -> HomeRecord | None:
     This is for a node that recorded itself as the home node before it learned of the others, and has no data yet.
     """
     own = state.data.data_at(node).get(slot)
-    others = [home for home in state.homes if home.slot == slot and home.node != node]
+    others = [home for home in state.data.homes if home.slot == slot and home.node != node]
     if own is None or not any(home.turn == own.turn for home in others):
         return None
     return replace(own, since=1 + max(home.since for home in others if home.turn == own.turn))
@@ -93,9 +90,8 @@ def may_adopt(state: State, slot: Slot) -> bool:
 
 
 def may_have_written(state: State, promise: Promise) -> bool:
-    """Whether the promise's node has ``layer_data``, or anonymous volumes that it has not seen unwritten."""
-    has_data = promise.databases or (promise.has_anonymous_data and not promise.is_unwritten)
-    return bool(has_data) and may_adopt(state, promise.slot)
+    """Whether the promise's node may have files of the slot that no claim lists yet, and that bind it."""
+    return promise.has_unnamed_files and may_adopt(state, promise.slot)
 
 
 def reserved_for(state: State, view: ClusterView, slot: Slot) -> frozenset[NodeId]:
@@ -108,7 +104,7 @@ def reserved_for(state: State, view: ClusterView, slot: Slot) -> frozenset[NodeI
     Anonymous volumes that may have been written reserve a slot too (see ``anonymous_volumes``).
     """
     service = state.service(slot)
-    if service is None or (state.data.has_data(slot) and slot in state.data.latest_moves):
+    if service is None or (state.data.has_data(slot) and state.data.sent_to(slot) is not None):
         return frozenset()
     return frozenset(
         promise.node
@@ -165,11 +161,10 @@ def _awaited_nodes(state: State, view: ClusterView, slots: Sequence[Slot]) -> fr
 
 def _may_have_data(state: State, slot: Slot) -> bool:
     """Whether ``slot`` is stateful but has no confirmed home node, so a node with leftover data may have its data."""
-    moved = state.data.latest_moves.get(slot)
     if not state.data.has_data(slot) or slot in state.data.home_by_slot:
         return False
-    if moved is not None:
-        return moved.turn == GUESSED_TURN
+    if state.data.sent_to(slot) is not None:
+        return state.data.turn(slot) == GUESSED_TURN
     return not any(_has_written(state, promise) for promise in state.active_promises.get(slot, ()))
 
 
@@ -179,12 +174,12 @@ def slots_with_leftover_data(state: State, node: NodeId) -> tuple[Slot, ...]:
     This happens when the agent's disk was lost or restored from an old backup. Only the document then shows that the
     node has data.
     """
-    if node not in state.unheard or any(home.node == node for home in state.homes):
+    if node not in state.unheard or any(home.node == node for home in state.data.homes):
         return ()
     return tuple(
         slot
         for slot in state.replicas
-        if state.data.has_data(slot) and not home_of(state, slot) and slot not in state.data.latest_moves
+        if state.data.has_data(slot) and not home_of(state, slot) and slot not in state.data.own_claims
     )
 
 

@@ -19,11 +19,19 @@ from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.replication.replicated_groups import replicated_slots
 from gary.core.deployments.scheduling.assignment import live_members
 from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.deployments.volumes.claims import (
+    GUESSED_TURN,
+    HomeRecord,
+    VolumeClaim,
+    adoption,
+    claims_of,
+    order,
+    since_after,
+)
 from gary.core.deployments.volumes.data_check import missing_data
-from gary.core.deployments.volumes.home_nodes import GUESSED_TURN, demoted_home, slots_with_leftover_data
+from gary.core.deployments.volumes.home_nodes import demoted_home, slots_with_leftover_data
 from gary.core.deployments.volumes.missing_mount_directories import mounts_new_directory
 from gary.core.deployments.volumes.retained_records import report_retained
-from gary.core.deployments.volumes.volume_locations import HomeRecord, Location, MoveOrder, since_after
 from gary.model.identity import DeploymentId, NodeId, Slot, index_of, service_of
 from gary.spec.host_data import has_initial_contents
 
@@ -50,25 +58,24 @@ def record_home(
     )
     if may_make_paths and promised_container(state, containers, promise) is None:
         return  # Wait for the container: once the home is recorded, missing mount paths are no longer created.
-    home, moved = state.data.home_by_slot.get(slot), state.data.latest_moves.get(slot)
+    home, claim = state.data.home_by_slot.get(slot), state.data.own_claims.get(slot)
     written, locations = specs.sources(service), state.data.locations
-    released = (claim.name for claim in locations.used_by(slot, service) if not claim.node)
+    released = (each.name for each in locations.used_by(slot, service) if not each.node)
     is_released = not set(locations.names(written)).isdisjoint(released)
     if home is not None and (home.node != node or (set(written) <= set(home.sources) and not is_released)):
         return
     if not is_synced_with_all or missing_data(here, id, state, slot, service) or locations.nodes_of(slot) - {node}:
         return
-    if home is None and slot not in state.data.recorded_homes and (moved is None or moved.to in ("", node)):
-        turn = 0 if moved is None else moved.turn
-        if turn or is_released:
+    if claim is None or (not claim.is_confirmed and claim.node in ("", node)):
+        if (turn := state.data.turn(slot)) or is_released:
             take_home(here, state, draft, slot, written, turn)
         else:
             since = state.dated(promise.generation).clock
-            draft.settle(HomeRecord(node, slot, turn, since, written, here.cluster.display_name(node)))
+            draft.claim(*claims_of(HomeRecord(node, slot, turn, since, written, here.cluster.display_name(node))))
     elif slot in replicated_slots(state):
         return  # Its group's home keeps the record.
     elif home is not None and not is_released:
-        draft.settle(replace(home, sources=tuple(sorted({*written, *home.sources}))))
+        add_sources(draft, home, written)
     elif home is not None or locations.nodes_of(slot):
         take_home(here, state, draft, slot, written)
 
@@ -78,19 +85,17 @@ def take_home(
 ) -> None:
     """Make this node the slot's home node, and the one with the newest data of ``sources``.
 
-    Without a ``turn``, the new record outranks all that this node knows.
+    Without a ``turn``, the new claims outrank all that this node knows.
     """
     assert state.effective is not None
     index, turn = index_of(slot), state.data.next_turn(slot) if turn is None else turn
-    # The new record replaces this node's earlier one, which may be the only claim to other volumes.
-    earlier = {source for home in state.homes if (home.slot, home.node) == (slot, here.node) for source in home.sources}
-    for source in sorted(earlier.difference(sources)):
-        if (claim := state.data.locations.find(source, index)) is not None:
-            draft.locate(claim)
     since = since_after(state.data.locations.claims_to(sources, index), state.effective.clock, turn)
-    if turn >= state.data.next_turn(slot):
-        draft.move(MoveOrder(slot, turn, here.node))
-    draft.settle(HomeRecord(here.node, slot, turn, since, sources, here.cluster.display_name(here.node)))
+    draft.claim(*claims_of(HomeRecord(here.node, slot, turn, since, sources, here.cluster.display_name(here.node))))
+
+
+def add_sources(draft: Draft, home: HomeRecord, sources: Iterable[str]) -> None:
+    """Confirm more volumes for a slot that has its ``home`` on this node."""
+    draft.claim(*claims_of(replace(home, sources=tuple(sorted({*sources, *home.sources})))))
 
 
 def take_back(here: MemberNode, state: State, draft: Draft, slot: Slot, sources: tuple[str, ...]) -> None:
@@ -103,11 +108,11 @@ def give_way(state: State, draft: Draft, node: NodeId, slot: Slot) -> bool:
     """Rank ``node``, which has no data of the slot yet, after the other nodes that claim it. Return whether any do."""
     home = demoted_home(state, node, slot)
     if home is not None:
-        draft.settle(home)
+        draft.claim(*claims_of(home))
     return home is not None
 
 
-def released_with(state: State, slot: Slot) -> list[Location]:
+def released_with(state: State, slot: Slot) -> list[VolumeClaim]:
     """Return the data that a release of ``slot`` gives up: all that it mounts, unless only others write to it."""
     if (service := state.service(slot)) is None:
         return []
@@ -125,11 +130,11 @@ def release(state: State, draft: Draft, slot: Slot, to: NodeId = "", *, anonymou
     for claim in released_with(state, slot):
         for name in locations.names((claim.name,)):
             since = since_after(locations.claims_to((name,), claim.index), state.effective.clock, 1)
-            draft.locate(Location(name, claim.index, to, since, 1))
+            draft.claim(VolumeClaim(name, claim.index, to, since, 1))
     nodes = [state.stopped_on.get(slot, ""), anonymous_on]
     has_record = state.data.has_data(slot) or slot in state.data.home_by_slot
     if has_record:
-        draft.move(MoveOrder(slot, state.data.next_turn(slot), to))
+        draft.claim(order(slot, state.data.next_turn(slot), to))
     if not has_record or slot in state.data.bound_by_adoption:
         nodes += [promise.node for promise in state.active_promises.get(slot, ())]
     for node in filter(None, nodes):
@@ -142,18 +147,24 @@ def assign_found(draft: Draft, name: str, slots: Mapping[Slot, NodeId], volumes:
     Any record that a node has kept from an earlier deployment with this ``name`` outranks that.
     """
     for volume, node in sorted(volumes.items()):
-        draft.locate(Location(volume.removeprefix(f"{name}_"), "1", node, 0, GUESSED_TURN))
+        draft.claim(VolumeClaim(volume.removeprefix(f"{name}_"), "1", node, 0, GUESSED_TURN))
     for slot, node in sorted(slots.items()):
-        draft.move(MoveOrder(slot, GUESSED_TURN, node))
+        draft.claim(order(slot, GUESSED_TURN, node))
 
 
-def assign_first(state: State, draft: Draft, slots: Iterable[Slot], node: NodeId) -> None:
-    """Bind ``slots`` of a new deployment to ``node``, whatever data an earlier one with its name has left."""
+def assign_first(state: State, draft: Draft, slots: Iterable[Slot], adopted: Iterable[Slot], node: NodeId) -> None:
+    """Bind ``slots`` of a new deployment to ``node``, whatever data an earlier one with its name has left.
+
+    ``adopted``: those of them that have anonymous volumes.
+    """
+    state = replace(state, volume_claims=tuple(map(adoption, adopted)))
     assert state.effective is not None
+    for claim in state.volume_claims:
+        draft.claim(claim)
     for slot in filter(state.data.has_data, slots):
-        draft.move(MoveOrder(slot, 1, node))
+        draft.claim(order(slot, 1, node))
         for name in state.data.locations.names(specs.sources(state.services[service_of(slot)])):
-            draft.locate(Location(name, index_of(slot), node, state.effective.clock, 1))
+            draft.claim(VolumeClaim(name, index_of(slot), node, state.effective.clock, 1))
 
 
 def _follow_unbound_slot(state: State, promise: Promise, draft: Draft) -> None:
@@ -162,13 +173,12 @@ def _follow_unbound_slot(state: State, promise: Promise, draft: Draft) -> None:
     was_bound = bool(entries) or slot in state.data.adopted
     if not was_bound or not all(entry.record.is_ended for entry in entries) or not promise.once_healthy:
         return
-    home, moved = state.data.home_by_slot.get(slot), state.data.latest_moves.get(slot)
-    service = state.service(slot)
+    home, service = state.data.home_by_slot.get(slot), state.service(slot)
     if home is not None and service is not None and not set(home.sources) <= set(specs.sources(service)):
         return  # The volumes that it no longer mounts have stayed behind.
-    bound_to = home.node if home is not None else "" if moved is None else moved.to
+    bound_to = home.node if home is not None else state.data.sent_to(slot) or ""
     if bound_to not in ("", promise.node) and state.active_promises[slot][0].node == promise.node:
-        draft.move(MoveOrder(slot, state.data.next_turn(slot), promise.node))
+        draft.claim(order(slot, state.data.next_turn(slot), promise.node))
 
 
 def inherit_homes(here: MemberNode, state: State, containers: Containers, draft: Draft) -> None:
@@ -206,7 +216,7 @@ class RetainedDataReport:
         retained = self._node.retained_data.of(self._id)
         report_retained(state, here, retained, draft)
         for slot in () if retained else slots_with_leftover_data(state, here):
-            draft.move(MoveOrder(slot, GUESSED_TURN, here))
+            draft.claim(order(slot, GUESSED_TURN, here))
 
     def hand_over(self, now: float) -> None:
         """Write this node's leftover data to the document, and drop the local record once all members have it."""

@@ -29,8 +29,7 @@ def seedable(state: State, node: NodeId, slot: Slot, service: Service) -> frozen
     slot.
     """
     here = state.data.data_at(node)
-    move = state.data.latest_moves.get(slot)
-    is_released = move is not None and move.turn > 0 and slot not in here
+    is_released = state.data.turn(slot) > 0 and slot not in here
     had = () if is_released else {source for home in here.values() for source in home.sources}
     wanted = (mount.source for mount in service.mounts if has_initial_contents(service, mount))
     return frozenset(source for source in wanted if not any(is_within(path, source) for path in had))

@@ -74,7 +74,7 @@ def without_used_directories(state: State, spec: Spec) -> Spec:
 @derived
 def _uses(state: State) -> tuple[Mapping[str, set[NodeId | Slot]], PathIndex]:
     """Return the nodes and the slots that have used each host path, and an index of those paths."""
-    uses: list[tuple[Iterable[str], NodeId, Slot]] = [(home.sources, home.node, home.slot) for home in state.homes]
+    uses: list[tuple[Iterable[str], NodeId, Slot]] = [(h.sources, h.node, h.slot) for h in state.data.homes]
     healthy = ((promise, state.versions.promised(promise)) for promise in state.promises if promise.once_healthy)
     uses += [(host_sources(service), promise.node, promise.slot) for promise, service in healthy if service]
     users: dict[str, set[NodeId | Slot]] = {}

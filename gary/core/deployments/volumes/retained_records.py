@@ -10,9 +10,8 @@ from gary.core.deployments.containers.hostnames import set_hostnames
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.replication.replicated_groups import replicated_slots
-from gary.core.deployments.volumes.home_nodes import GUESSED_TURN
+from gary.core.deployments.volumes.claims import GUESSED_TURN, HomeRecord, VolumeClaim, adoption, claims_of, order
 from gary.core.deployments.volumes.hostname_records import ASSUMED
-from gary.core.deployments.volumes.volume_locations import HomeRecord, Location, MoveOrder
 from gary.core.volumes.path_search import salted_hash
 from gary.model.identity import NodeId, index_of, service_of
 from gary.spec import Service, pin_to_json
@@ -43,9 +42,9 @@ def homes_to_retain(
         each.slot for each in last.promises if each.has_anonymous_data and each.slot in copied
     )
     homes = [
-        HomeRecord(move.to, slot, move.turn, 0, (), name_of(move.to))
-        for slot, move in last.data.latest_moves.items()
-        if move.to and slot not in last.data.recorded_homes
+        HomeRecord(claim.node, slot, claim.turn, 0, (), name_of(claim.node))
+        for slot, claim in last.data.own_claims.items()
+        if claim.node and not claim.is_confirmed
     ]
     own = (home for slot, home in last.data.data_at(node).items() if last.data.home_by_slot[slot].node in expelled)
     for home in dict.fromkeys((*last.data.home_by_slot.values(), *own)):
@@ -54,7 +53,9 @@ def homes_to_retain(
         if kept or not home.sources or home.slot in adopted:
             homes.append(replace(home, sources=kept))
     homes += _released_without_successor(last) if state.is_removed else ()
-    listed = {Location(n, index_of(h.slot), h.node, h.since, h.turn) for h in homes for n in locations.names(h.sources)}
+    listed = {
+        VolumeClaim(n, index_of(h.slot), h.node, h.since, h.turn) for h in homes for n in locations.names(h.sources)
+    }
     homes += [
         _without_slot(claim, name_of(claim.node)) for claim in locations.newest() if claim.node and claim not in listed
     ]
@@ -64,7 +65,7 @@ def homes_to_retain(
     return [*(replace(home, node="") for home in homes if home.node == node), *others]
 
 
-def _without_slot(claim: Location, host: str) -> HomeRecord:
+def _without_slot(claim: VolumeClaim, host: str) -> HomeRecord:
     slot = f"{_NO_SERVICE}/{claim.index}"
     return HomeRecord(claim.node, slot, claim.turn, claim.since, (claim.name,), host, is_of_run=claim.is_of_run)
 
@@ -93,9 +94,9 @@ def _released_without_successor(state: State) -> Iterator[HomeRecord]:
 
     The former home may not know of it. If a later deploy started empty, that node's older data would win on its return.
     """
-    for slot, move in state.data.latest_moves.items():
-        former = [home for home in state.homes if home.slot == slot and home.node in state.holders]
-        if former and not move.to and slot not in state.data.recorded_homes:
+    for slot, own in state.data.own_claims.items():
+        former = [home for home in state.data.homes if home.slot == slot and home.node in state.holders]
+        if former and not own.node:
             home = max(former, key=lambda each: (each.turn, -each.since))
             claims = {source: state.data.locations.find(source, index_of(slot)) for source in home.sources}
             if released := tuple(source for source, claim in claims.items() if claim and not claim.node):
@@ -118,25 +119,28 @@ def _name_in_hostname(application: str) -> str:
 
 def report_retained(state: State, node: NodeId, retained: Iterable[HomeRecord], draft: Draft) -> None:
     """Add to ``draft`` the locations and hostnames that ``node`` has retained, unless the document has newer ones."""
+    taken_over = {slot for each in state.take_overs for slot in each.slots}  # These have what Compose had.
     for home in sorted(retained, key=lambda home: (home.since, home.turn)):
         slot, index = home.slot, index_of(home.slot)
         for name in state.data.locations.names(home.sources):
             known = state.data.locations.find(name, index)
             if known is None or known.rank < (home.since, home.turn):
-                draft.locate(Location(name, index, home.node or node, home.since, home.turn, is_of_run=home.is_of_run))
-        recorded, moved = state.data.recorded_homes.get(slot), state.data.latest_moves.get(slot)
+                draft.claim(
+                    VolumeClaim(name, index, home.node or node, home.since, home.turn, is_of_run=home.is_of_run)
+                )
+        own = state.data.own_claims.get(slot)
         if service_of(slot) == _NO_SERVICE:
             continue
-        if home.is_adopted and slot not in state.data.adopted and (slot, False) not in state.adoptions:
-            draft.adopt(slot, has_volumes=True)
+        if home.is_adopted and slot not in state.data.adopted and slot not in taken_over:
+            draft.claim(adoption(slot))
         named, hostname = state.hostnames.get(slot), hostname_in(home, state.name)
         if is_hostname(hostname) and (named is None or named.turn == ASSUMED):
             set_hostnames(state, node, {slot: hostname}, draft)
-        if recorded is None:
-            is_news = moved is None or (moved.turn == GUESSED_TURN and not home.node)
+        if own is None or not own.is_confirmed:
+            is_news = own is None or (own.turn == GUESSED_TURN and not home.node)
         else:
-            is_news = not home.node and home.turn > recorded.turn and home.since >= recorded.since
+            is_news = not home.node and home.turn > own.turn and home.since >= own.since
         if is_news and home.node:
-            draft.move(MoveOrder(slot, GUESSED_TURN, home.node))
+            draft.claim(order(slot, GUESSED_TURN, home.node))
         elif is_news:
-            draft.settle(replace(home, node=node))
+            draft.claim(*claims_of(replace(home, node=node)))

@@ -9,7 +9,8 @@ from functools import cached_property
 from gary import spec as specs
 from gary.core.deployments.documents.promises import Promise
 from gary.core.deployments.generations.service_versions import ServiceVersions
-from gary.core.deployments.volumes.volume_locations import HomeRecord, Location, MoveOrder, VolumeLocations
+from gary.core.deployments.volumes.claims import OWN, HomeRecord, VolumeClaim, homes_of, last_confirmed
+from gary.core.deployments.volumes.volume_locations import VolumeLocations
 from gary.core.replication.failover.records import GroupEntry
 from gary.model.identity import NodeId, Slot, service_of
 from gary.spec import Service, Spec, ties
@@ -26,37 +27,40 @@ class SlotData:
     services: Mapping[str, Service]
     versions: ServiceVersions
     proven: tuple[tuple[NodeId, str], ...]
-    homes: tuple[HomeRecord, ...]
-    moves: tuple[MoveOrder, ...]
-    located: tuple[Location, ...]
-    adoptions: frozenset[tuple[Slot, bool]]
+    claims: tuple[VolumeClaim, ...]
     groups: tuple[GroupEntry, ...]
 
     @cached_property
-    def latest_moves(self) -> Mapping[Slot, MoveOrder]:
-        """The latest move command for each slot that an operator has moved to another node."""
-        return {move.slot: move for move in sorted(self.moves, key=lambda move: (move.turn, move.to))}
+    def own_claims(self) -> Mapping[Slot, VolumeClaim]:
+        """The winning claim to each slot's own volume."""
+        others = (claim for claim in self.claims if not claim.is_confirmed and not claim.is_adopted)
+        own = (claim for claim in (*last_confirmed(self.claims), *others) if claim.name == OWN)
+        found: dict[Slot, VolumeClaim] = {}
+        for claim in sorted(own, key=lambda claim: claim.precedence):
+            found.setdefault(claim.slot, claim)
+        return found
+
+    @cached_property
+    def homes(self) -> tuple[HomeRecord, ...]:
+        return homes_of(self.claims)
 
     @cached_property
     def recorded_homes(self) -> Mapping[Slot, HomeRecord]:
-        """The record of which node has each stateful slot's data.
+        """What each slot has on the node with its own volume, once that node has confirmed it."""
+        homes = {(home.node, home.slot): home for home in self.homes}
+        return {slot: homes[claim.node, slot] for slot, claim in self.own_claims.items() if claim.is_confirmed}
 
-        If several nodes claim a slot, the highest ``turn`` wins, and then the node where the slot started first.
-        """
-        found: dict[Slot, HomeRecord] = {}
-        for home in sorted(self.homes, key=lambda home: (-home.turn, home.since, home.node)):
-            if home.slot not in found and home.turn >= self._turn(home.slot):
-                found[home.slot] = home
-        return found
-
-    def _turn(self, slot: Slot) -> int:
-        move = self.latest_moves.get(slot)
-        return 0 if move is None else move.turn
+    def turn(self, slot: Slot) -> int:
+        """Return how often the slot's own volume has been moved or released."""
+        return self.own_claims[slot].turn if slot in self.own_claims else 0
 
     def next_turn(self, slot: Slot) -> int:
-        """Return the version number for a move of ``slot`` that invalidates all its existing home node records."""
-        home = self.recorded_homes.get(slot)
-        return 1 + max(self._turn(slot), 0 if home is None else home.turn)
+        return self.turn(slot) + 1
+
+    def sent_to(self, slot: Slot) -> NodeId | None:
+        """Return the node of the last order, guess or move for ``slot``: empty for a release, None if there is none."""
+        claim = self.own_claims.get(slot)
+        return claim.node if claim is not None and (claim.turn or not claim.is_confirmed) else None
 
     @cached_property
     def locations(self) -> VolumeLocations:
@@ -66,7 +70,7 @@ class SlotData:
     def home_by_slot(self) -> Mapping[Slot, HomeRecord]:
         """The ``recorded_homes``, except those of slots that an edit has given the data of another node."""
         homes = self.recorded_homes
-        if not self.located and len({home.node for home in self.homes}) < 2:
+        if len({claim.node for claim in self.claims if claim.node}) < 2:
             return homes
         stored = {slot for entry in self.group_entries.values() if not entry.record.is_ended for slot in entry.slots}
         return {
@@ -78,7 +82,7 @@ class SlotData:
     def data_at(self, node: NodeId) -> Mapping[Slot, HomeRecord]:
         """Return the slots that have valid data on ``node``, even if another node's copy takes precedence."""
         own = (home for home in self.homes if home.node == node and home.slot in self.home_by_slot)
-        return {home.slot: home for home in own if home.turn >= self._turn(home.slot)}
+        return {home.slot: home for home in own if home.turn >= self.turn(home.slot)}
 
     @cached_property
     def _with_data(self) -> frozenset[str]:
@@ -91,7 +95,7 @@ class SlotData:
     @cached_property
     def adopted(self) -> frozenset[Slot]:
         """The slots whose anonymous volumes have been written, or come from Docker Compose."""
-        return frozenset(slot for slot, has_volumes in self.adoptions if has_volumes)
+        return frozenset(claim.slot for claim in self.claims if claim.is_adopted)
 
     @cached_property
     def bound_by_adoption(self) -> frozenset[Slot]:
@@ -153,4 +157,4 @@ class SlotData:
         return bool(self.groups) and self._group_homes.get(slot, node) != node
 
     def has_moved_from(self, node: NodeId, slot: Slot) -> bool:
-        return slot in self.latest_moves and self.latest_moves[slot].to not in ("", node)
+        return self.sent_to(slot) not in (None, "", node)

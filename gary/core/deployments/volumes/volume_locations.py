@@ -1,87 +1,21 @@
 """Find the node that has the newest data of each named volume and host path. No IO.
 
-Data belongs to its volume, whichever services mount it. Each replica index has its own. A home record claims the
-volumes that it lists, and a ``Location`` entry claims one that no home record could: a released volume, one that its
-slot has left behind, or one from an earlier deployment. The claim with the highest rank wins, and a node that takes
-data over outranks the claims that it knows.
+Data belongs to its volume, whichever services mount it, and a slot runs where its volumes are. ``claims`` has the rules
+for one volume. This module adds those for paths inside each other, for readers, and for slots that are tied.
 """
 
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Protocol
 
+from gary.core.deployments.volumes.claims import OWN, HomeRecord, VolumeClaim, last_confirmed
 from gary.model.identity import NodeId, Slot, index_of, service_of
 from gary.spec import Service, Spec, has_home, sources
 from gary.spec.derived import derived
 from gary.spec.host_data import is_within
 from gary.spec.path_index import PathIndex
 from gary.spec.ties import sharing
-
-
-@dataclass(frozen=True, slots=True)
-class HomeRecord:
-    """A node's record that it has a slot's data (volumes and directories), which makes it the slot's home node.
-
-    ``turn``: how many home nodes the slot had before. ``since``: the clock of the generation at which the slot first
-    started there. It tells older data from newer data, even if two sides of a partition deployed independently.
-    ``sources``: the volumes and directories. ``host``: the node's name, for display after the cluster has forgotten it.
-    ``hostname``: the slot's hostname. Only ``retained_data`` sets it, and leaves out the application's name.
-    ``is_adopted``: the slot is in ``State.data.adopted``. Only ``retained_data`` sets that too.
-    ``image_key`` and ``pin``, also only there: a hash of the image's name, and the image that wrote the data, as JSON.
-    ``is_of_run``, also only there: that of the ``Location`` which the record keeps.
-    """
-
-    node: NodeId
-    slot: Slot
-    turn: int
-    since: int
-    sources: tuple[str, ...]
-    host: str
-    hostname: str = ""
-    is_adopted: bool = False
-    image_key: str = ""
-    pin: str = ""
-    is_of_run: bool = False
-
-
-@dataclass(frozen=True, slots=True)
-class MoveOrder:
-    """An operator command that moves a stateful slot to another node. Home records before ``turn`` become invalid.
-
-    ``to``: the node that must run the slot. If it is empty, the slot may start on any node.
-    """
-
-    slot: Slot
-    turn: int
-    to: NodeId
-
-
-@dataclass(frozen=True, slots=True)
-class Location:
-    """A claim that ``node`` has the newest data of a volume or path. An empty ``node`` means that it was released.
-
-    ``since`` and ``turn`` are those of ``HomeRecord``. ``lender``: see ``borrowed_data``. ``is_of_run``: see
-    ``run_volumes``.
-    """
-
-    name: str
-    index: str
-    node: NodeId
-    since: int
-    turn: int
-    lender: str = ""
-    is_of_run: bool = False
-
-    @property
-    def rank(self) -> tuple[int, int]:
-        return self.since, self.turn
-
-
-def since_after(known: Iterable[Location], clock: int, turn: int) -> int:
-    """Return the lowest ``since`` from ``clock`` on with which a claim of ``turn`` outranks the ``known`` ones."""
-    return max((clock, *(claim.since + (turn <= claim.turn) for claim in known)))
 
 
 def overlaps(names: Iterable[str], others: Iterable[str]) -> bool:
@@ -133,13 +67,11 @@ class Records(Protocol):
     @property
     def sharing(self) -> Mapping[str, frozenset[str]]: ...
     @property
-    def homes(self) -> tuple[HomeRecord, ...]: ...
+    def claims(self) -> tuple[VolumeClaim, ...]: ...
+    @property
+    def own_claims(self) -> Mapping[Slot, VolumeClaim]: ...
     @property
     def recorded_homes(self) -> Mapping[Slot, HomeRecord]: ...
-    @property
-    def latest_moves(self) -> Mapping[Slot, MoveOrder]: ...
-    @property
-    def located(self) -> tuple[Location, ...]: ...
 
 
 class VolumeLocations:
@@ -151,9 +83,9 @@ class VolumeLocations:
         self._written = {name: self.names(sources(service)) for name, service in state.services.items()}
         caches = (self._written[name] for name, each in state.services.items() if not has_home(each))
         self._caches = {name for names in caches for name in names}
-        self._claims: dict[str, list[Location]] = {}
-        self._needed: dict[Slot, tuple[Location, ...]] = {}
-        claims = (*self._claims_of_homes(state), *state.located)
+        self._claims: dict[str, list[VolumeClaim]] = {}
+        self._needed: dict[Slot, tuple[VolumeClaim, ...]] = {}
+        claims = (*self._claims_of_slots(state), *(claim for claim in state.claims if not claim.slot))
         for claim in sorted(claims, key=lambda claim: (-claim.since, -claim.turn, not claim.node, claim.node)):
             self._claims.setdefault(claim.index, []).append(claim)
         self._positions: dict[tuple[str, str], list[int]] = {}
@@ -163,30 +95,29 @@ class VolumeLocations:
         self._claimed = PathIndex(name for name, _ in self._positions)
         self._all_written = PathIndex(name for names in self._written.values() for name in names)
         self._caches.update(self._paths_on_other_hosts(state, proven))
-        self._borrowed = {claim.name for claim in state.located if claim.lender}
+        self._borrowed = {claim.name for claim in state.claims if claim.lender}
         self._caches -= self._borrowed
 
     def _paths_on_other_hosts(self, state: Records, proven: Iterable[tuple[NodeId, str]]) -> Iterator[str]:
         """Yield the formerly written paths that a service already reads on a host that has its own copy."""
         claims = [claim for claims in self._claims.values() for claim in claims]
         paths = {claim.name for claim in claims if claim.name.startswith("/") and not self.is_covered(claim.name)}
-        hosts = {home.node for home in state.homes} | {claim.node for claim in claims}
+        hosts = {claim.node for claim in (*claims, *last_confirmed(state.claims))}
         for node, service in proven if paths else ():
             if node not in hosts:
                 yield from paths.intersection(sources(state.services[service], read_only=True))
 
-    def _claims_of_homes(self, state: Records) -> Iterator[Location]:
-        """Yield each slot's latest claim to each volume. A release may be recorded only as a move of the slot."""
-        latest: dict[tuple[Slot, str], HomeRecord] = {}
-        for home in sorted(state.homes, key=lambda home: (-home.turn, home.since, home.node)):
-            for name in self.names(home.sources):
-                latest.setdefault((home.slot, name), home)
-        for (slot, name), home in latest.items():
-            if slot not in self._homes and name in self._written.get(service_of(slot), ()):
-                moved = state.latest_moves[slot]
-                yield Location(name, index_of(slot), moved.to, home.since, moved.turn)
-            else:
-                yield Location(name, index_of(slot), home.node, home.since, home.turn)
+    def _claims_of_slots(self, state: Records) -> Iterator[VolumeClaim]:
+        """Yield each slot's winning claim to each named volume. An order for a slot covers the ones that it writes."""
+        winners: dict[tuple[Slot, str], VolumeClaim] = {}
+        for claim in sorted(last_confirmed(state.claims), key=lambda claim: claim.precedence):
+            if claim.name != OWN:
+                winners.setdefault((claim.slot, claim.name.removeprefix(self._prefix)), claim)
+        for (slot, name), claim in winners.items():
+            own = state.own_claims.get(slot, claim)
+            is_ordered = not own.is_confirmed and name in self._written.get(service_of(slot), ())
+            holder = own if is_ordered else claim
+            yield VolumeClaim(name, claim.index, holder.node, claim.since, holder.turn)
 
     def names(self, mounted: Iterable[str]) -> list[str]:
         """Return one name for each source, whether the file gives its Compose name or its name in the engine."""
@@ -206,36 +137,36 @@ class VolumeLocations:
         """Whether a service writes ``name``, or a path inside or around it."""
         return self._all_written.overlaps(name)
 
-    def newest(self) -> list[Location]:
+    def newest(self) -> list[VolumeClaim]:
         """Return the winning claim to every volume and path."""
         keys = {(claim.name, claim.index) for claims in self._claims.values() for claim in claims}
         return [claim for name, index in sorted(keys) if (claim := self.find(name, index))]
 
-    def find(self, source: str, index: str) -> Location | None:
+    def find(self, source: str, index: str) -> VolumeClaim | None:
         """Return the winning claim to exactly this volume or path."""
         positions = self._positions.get((source.removeprefix(self._prefix), index))
         return self._claims[index][positions[0]] if positions else None
 
-    def claims_to(self, mounted: Iterable[str], index: str) -> list[Location]:
+    def claims_to(self, mounted: Iterable[str], index: str) -> list[VolumeClaim]:
         near = {claimed for name in self.names(mounted) for claimed in self._claimed.near(name)}
         positions = (position for name in near for position in self._positions.get((name, index), ()))
         return [self._claims[index][position] for position in sorted(positions)]
 
-    def used_by(self, slot: Slot, service: Service) -> list[Location]:
+    def used_by(self, slot: Slot, service: Service) -> list[VolumeClaim]:
         """Return where the data is that a container of ``service`` mounts, as far as it has ever been written."""
         if not self._claims or not index_of(slot).isdecimal() or not (names := self.names_used(service)):
             return []
         together = (slot, *self._together(slot))
         lowest, written = min(map(index_of, together), key=int), self.names(sources(service))
         of_group = set[str]().union(*(self._written.get(service_of(each), ()) for each in together))
-        found: list[Location] = []
+        found: list[VolumeClaim] = []
         for name in names:
             fallback = lowest if name in written or name in of_group else "1"
             first = index_of(slot) if name in written else lowest
             found += self._parts(name, first, slot, of_group) or self._parts(name, fallback, slot, of_group)
         return found
 
-    def _parts(self, name: str, index: str, slot: Slot, of_group: Container[str]) -> list[Location]:
+    def _parts(self, name: str, index: str, slot: Slot, of_group: Container[str]) -> list[VolumeClaim]:
         """Return the winning claims to ``name`` and the paths inside it. ``of_group``: what tied slots write."""
         # Services whose paths are only nested, and not shared, each have their own.
         near = self.claims_to((name,), index)
@@ -245,11 +176,11 @@ class VolumeLocations:
             # A first start elsewhere, as in a network partition, has not taken this slot's data with it.
             later = (claim for claim in claims if claim.rank > (home.since, home.turn) and claim.node != home.node)
             if not any(claim.turn for claim in later):
-                return [Location(name, index, home.node, home.since, home.turn)]
+                return [VolumeClaim(name, index, home.node, home.since, home.turn)]
         parts = sorted({max(name, claim.name, key=len) for claim in claims})
         return [next(claim for claim in claims if is_within(part, claim.name)) for part in parts]
 
-    def needed_by(self, slot: Slot) -> tuple[Location, ...]:
+    def needed_by(self, slot: Slot) -> tuple[VolumeClaim, ...]:
         """Return the data that binds the current version of ``slot`` to a node.
 
         A slot that is replicated, or is about to create a volume, must also be with the data of the rest of its group.

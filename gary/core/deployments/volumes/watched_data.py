@@ -14,9 +14,9 @@ from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.data_affinity import may_have_anonymous_data
 from gary.core.deployments.updates.choose_settings import is_job
+from gary.core.deployments.volumes.claims import VolumeClaim
 from gary.core.deployments.volumes.data_places import has_any_data, is_abandoned, where
 from gary.core.deployments.volumes.mount_places import place_of
-from gary.core.deployments.volumes.volume_locations import Location
 from gary.model.identity import NodeId, Slot, is_one_off_name, service_of
 from gary.spec import Mount, Partition, Service, has_home, sources
 from gary.spec.host_data import has_initial_contents, is_anonymous, is_within, source_of, written_data
@@ -48,7 +48,7 @@ def watched_data(state: State, node: NodeId) -> WatchedData:
         written |= dict.fromkeys(_data_named(state, name), name)
     promised = DataUsers(state, ((own.slot, state.versions.promised(own)) for own in state.promises_of(node)))
     current = DataUsers(state, state.services.items())
-    claims: dict[str, list[Location]] = {}
+    claims: dict[str, list[VolumeClaim]] = {}
     for claim in newest:
         claims.setdefault(claim.name, []).append(claim)
     for mount, name in zip(written, state.data.locations.names(written.values()), strict=True):

@@ -6,7 +6,7 @@ import pytest
 
 from gary.core.commands.slot_names import find_slot
 from gary.core.deployments.documents.promises import Promise
-from gary.core.deployments.volumes.volume_locations import HomeRecord
+from gary.core.deployments.volumes.claims import HomeRecord
 from gary.model.errors import CommandError, ErrorCode
 from gary.spec import Mode
 from tests.gary.facts import G1, promise, service, spec, state, view

@@ -9,7 +9,7 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.volumes.borrowed_data import loan_of, loan_records, must_follow, named_data, node_of
 from gary.core.deployments.volumes.chosen_locations import with_locations
-from gary.core.deployments.volumes.volume_locations import Location
+from gary.core.deployments.volumes.claims import VolumeClaim
 from gary.core.volumes.data_users import read_uses
 from gary.model.identity import Generation
 from gary.spec import Mode, Mount, MountType, Partition, Service, Spec
@@ -41,8 +41,8 @@ def test_one_record_is_enough_to_follow_and_a_writer_never_leaves_its_own_copy(s
     for is_release, node, alive in steps:
         view, loan, own = ClusterView("a", dict.fromkeys(alive, 1)), loan_of(state, data), node_of(state, data)
         if is_release:
-            since = 1 + max(each.since for each in state.located)
-            state = with_locations(state, [Location(data.key, "1", node, since, 1)])
+            since = 1 + max(each.since for each in state.volume_claims)
+            state = with_locations(state, [VolumeClaim(data.key, "1", node, since, 1)])
         elif must_follow(state, view, data, loan, node):
             assert service is READER or own in (loan.node, node)
             state = with_locations(state, loan_records(state, data, loan.lender, node, 1))

@@ -6,13 +6,13 @@ from ipaddress import IPv4Address, IPv4Network
 
 from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.networks.host_networks import attachments
-from gary.core.deployments.volumes.volume_locations import HomeRecord
+from gary.core.deployments.volumes.claims import HomeRecord
 from gary.network.base import Ingress, VirtualAddress
 from gary.spec import Mount, MountType, Partition
 from gary.spec.model import Alias, EndpointMode, Network, Port
 from tests.gary.core.deployments.hosts import NET, Host, application, assert_sound, settle
 from tests.gary.epochs import write
-from tests.gary.facts import G2, A, B, C, promise, service, spec
+from tests.gary.facts import G2, A, B, C, claims, promise, service, spec
 from tests.gary.members import ID
 
 
@@ -63,7 +63,7 @@ def test_traffic_never_goes_to_a_replica_with_a_second_copy_of_the_data() -> Non
     home, second = application([A, B], service("db", mounts=data, partition=Partition.HOLD))
     for host in (home, second):
         host.keep("db/1")
-    write(home.copy, lambda draft: draft.settle(HomeRecord(A, "db/1", 0, 1, ("data",), "host-1")))
+    write(home.copy, lambda draft: draft.claim(*claims(HomeRecord(A, "db/1", 0, 1, ("data",), "host-1"))))
     home.promise("db/1", PromiseState.FAILING)
     settle([home, second])
     assert home.network().virtual[0].replicas == (home.addresses()["db/1"],)

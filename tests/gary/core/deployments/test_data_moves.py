@@ -10,6 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.volumes.claims import HomeRecord
 from gary.core.deployments.volumes.data_mounts import data_group, data_mounts, omitted_mounts
 from gary.core.deployments.volumes.data_moves import digest_of, has_expected_data, next_stage, paused_slots
 from gary.core.deployments.volumes.move_records import (
@@ -21,7 +22,6 @@ from gary.core.deployments.volumes.move_records import (
     decode_reply,
     encode_move,
 )
-from gary.core.deployments.volumes.volume_locations import HomeRecord
 from gary.spec import Mount, MountType, Partition
 from gary.volumes.base import DataKind, DataMount, FoundData
 from tests.gary.facts import G1, INSTANCE, A, B, Copy, promise, service, spec, state, view

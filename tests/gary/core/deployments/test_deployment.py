@@ -14,7 +14,7 @@ from gary.core.deployments.documents.membership_proofs import digest, proofs
 from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.scheduling.failover_delay import Timeouts
 from gary.core.deployments.scheduling.inviter import NEWS_TIMEOUT_S, RESEND_INTERVAL_S
-from gary.core.deployments.volumes.volume_locations import HomeRecord
+from gary.core.deployments.volumes.claims import HomeRecord
 from gary.core.messaging.messages import (
     CallForVolunteers,
     Gone,
@@ -29,7 +29,7 @@ from gary.core.nodes.cluster import NodeChange
 from gary.model.identity import Generation, NodeId, Slot
 from gary.runtime.base import Container, ContainerState, Labels, StartRequest
 from gary.spec import Mode, Mount, MountType, Partition, fingerprint
-from tests.gary.facts import G1, G2, G3, INSTANCE, A, B, C, D, promise, room, service, spec
+from tests.gary.facts import G1, G2, G3, INSTANCE, A, B, C, D, claims, promise, room, service, spec
 from tests.gary.members import ID, Member, group, later, talk
 
 
@@ -509,7 +509,7 @@ def test_a_node_with_a_stale_invitation_checks_where_the_data_is_before_it_start
     members[A].write(lambda draft: draft.invite(C))
     talk({A: members[A], B: members[B]})
     old = members[A].document.replica.save()
-    members[B].write(lambda draft: (draft.promise(promise(B, "db/1", generation=G2)), draft.settle(home_at(B))))
+    members[B].write(lambda draft: (draft.promise(promise(B, "db/1", generation=G2)), draft.claim(*claims(home_at(B)))))
     talk({A: members[A], B: members[B]})
 
     slot = "db/1" if is_writer else "reader/1"

@@ -12,8 +12,8 @@ from gary.core.deployments.documents.members import DocumentMember, MemberRole
 from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.assignment import Withdrawal, reason_not_to_start, reason_to_withdraw
+from gary.core.deployments.volumes.claims import GUESSED_TURN, HomeRecord, order
 from gary.core.deployments.volumes.home_nodes import (
-    GUESSED_TURN,
     demoted_home,
     group_of,
     home_of,
@@ -21,10 +21,9 @@ from gary.core.deployments.volumes.home_nodes import (
     slots_on_same_host,
     slots_with_leftover_data,
 )
-from gary.core.deployments.volumes.volume_locations import HomeRecord, MoveOrder
 from gary.model.identity import NodeId, Slot
 from gary.spec import Mount, MountType, Partition
-from tests.gary.facts import G1, A, B, C, D, members, promise, service, spec, state, view
+from tests.gary.facts import G1, A, B, C, D, claims, members, promise, service, spec, state, view
 
 DATA = Mount(MountType.VOLUME, "data", "/data")
 
@@ -33,9 +32,7 @@ def home(node: NodeId, slot: Slot = "db/1", *, turn: int = 0, since: int = 1) ->
     return HomeRecord(node, slot, turn, since, ("data",), f"host-{node[-1]}")
 
 
-def db_state(
-    *promises: Any, homes: tuple[HomeRecord, ...] = (), moves: tuple[MoveOrder, ...] = (), **service_: Any
-) -> State:
+def db_state(*promises: Any, homes: tuple[HomeRecord, ...] = (), moves=(), **service_: Any) -> State:
     db = service("db", **{"mounts": (DATA,), "partition": Partition.HOLD, **service_})
     return state(*promises, specs={G1: spec(db)}, homes=homes, moves=moves, format=2)
 
@@ -57,9 +54,9 @@ def test_of_two_nodes_with_data_the_one_that_started_first_is_the_home() -> None
 
 def test_an_operator_move_overrides_earlier_homes_but_not_later_ones() -> None:
     homes = (home(A), home(B, turn=1))
-    assert home_of(db_state(homes=homes[:1], moves=(MoveOrder("db/1", 1, ""),)), "db/1") == ""
-    assert home_of(db_state(homes=homes[:1], moves=(MoveOrder("db/1", 1, C),)), "db/1") == C
-    assert home_of(db_state(homes=homes, moves=(MoveOrder("db/1", 1, C),)), "db/1") == B
+    assert home_of(db_state(homes=homes[:1], moves=(order("db/1", 1, ""),)), "db/1") == ""
+    assert home_of(db_state(homes=homes[:1], moves=(order("db/1", 1, C),)), "db/1") == C
+    assert home_of(db_state(homes=homes, moves=(order("db/1", 1, C),)), "db/1") == B
 
 
 def test_a_node_that_has_run_the_slot_is_its_home_before_it_records_that() -> None:
@@ -71,7 +68,7 @@ def test_a_node_that_has_run_the_slot_is_its_home_before_it_records_that() -> No
 def test_a_slot_without_a_home_starts_only_on_hosts_that_advertise_earlier_data() -> None:
     assert places(db_state(), view(owners=frozenset({D})), "db/1") == {D}
     assert places(db_state(homes=(home(A),)), view(owners=frozenset({D})), "db/1") == {A}
-    assert places(db_state(moves=(MoveOrder("db/1", 1, ""),)), view(owners=frozenset({D})), "db/1") == frozenset()
+    assert places(db_state(moves=(order("db/1", 1, ""),)), view(owners=frozenset({D})), "db/1") == frozenset()
 
 
 def test_a_slot_without_a_home_starts_on_the_host_of_the_slots_that_share_its_data() -> None:
@@ -110,9 +107,7 @@ def test_a_slot_is_not_restarted_on_a_second_copy_of_the_data_even_if_its_home_i
     known = db_state(mine, promise(D, "db/1"), homes=(home(A, since=7), home(D, since=3)))
     assert reason_not_to_start(known, view(), mine) == Withdrawal("the replica's data is on another node", D)
     assert reason_not_to_start(known, view(), promise(D, "db/1")) is None
-    assert (
-        reason_not_to_start(db_state(mine, homes=(home(D),), moves=(MoveOrder("db/1", 1, ""),)), view(), mine) is None
-    )
+    assert reason_not_to_start(db_state(mine, homes=(home(D),), moves=(order("db/1", 1, ""),)), view(), mine) is None
 
 
 def test_a_reader_starts_only_on_the_home_node_of_the_writer_even_if_that_is_down() -> None:
@@ -123,7 +118,7 @@ def test_a_reader_starts_only_on_the_home_node_of_the_writer_even_if_that_is_dow
         "the replica's data is on another node", D
     )
     assert reason_not_to_start(known, view(), promise(D, "backup/1")) is None
-    assert reason_not_to_start(replace(known, homes=()), view(), promise(A, "backup/1")) is None
+    assert reason_not_to_start(replace(known, volume_claims=()), view(), promise(A, "backup/1")) is None
 
 
 def test_of_two_readers_the_one_on_the_home_node_of_the_writer_stays() -> None:
@@ -139,9 +134,9 @@ def test_a_node_without_data_ranks_itself_after_the_nodes_with_data() -> None:
     known = db_state(homes=(home(A, since=3), home(B, since=7)))
     given = demoted_home(known, A, "db/1")
     assert given is not None
-    assert home_of(replace(known, homes=(given, home(B, since=7))), "db/1") == B
+    assert home_of(replace(known, volume_claims=claims(home(A, since=3), given, home(B, since=7))), "db/1") == B
     assert demoted_home(db_state(homes=(home(A),)), A, "db/1") is None
-    assert demoted_home(db_state(homes=(home(A, turn=1), home(B)), moves=(MoveOrder("db/1", 1, A),)), A, "db/1") is None
+    assert demoted_home(db_state(homes=(home(A, turn=1), home(B)), moves=(order("db/1", 1, A),)), A, "db/1") is None
 
 
 @given(st.data())
@@ -158,10 +153,10 @@ def test_at_least_one_node_with_data_starts_the_slot_under_any_views(data: st.Da
 
 
 def test_a_guessed_home_counts_only_after_all_hosts_with_earlier_data_have_reported() -> None:
-    remembered = db_state(moves=(MoveOrder("db/1", GUESSED_TURN, C),))
+    remembered = db_state(moves=(order("db/1", GUESSED_TURN, C),))
     assert places(remembered, view(owners=frozenset({D})), "db/1") == {D}
     assert places(remembered, view(), "db/1") == {C}
-    ordered = db_state(moves=(MoveOrder("db/1", 1, C),))
+    ordered = db_state(moves=(order("db/1", 1, C),))
     assert places(ordered, view(owners=frozenset({D})), "db/1") == {C}
 
 
@@ -170,4 +165,4 @@ def test_a_host_with_unidentified_data_may_have_the_data_of_slots_without_a_home
     known = replace(db_state(homes=(home(A),), replicas=2), members=owner)
     assert slots_with_leftover_data(known, D) == ("db/2",)
     assert slots_with_leftover_data(known, B) == ()
-    assert slots_with_leftover_data(replace(known, homes=(home(D),)), D) == ()
+    assert slots_with_leftover_data(replace(known, volume_claims=claims(home(D))), D) == ()

@@ -139,7 +139,7 @@ def test_a_downgraded_node_preserves_the_unknown_fields_of_its_promise() -> None
 
 def test_a_fact_of_an_unknown_kind_can_be_written_only_by_the_node_that_it_names() -> None:
     forger, other = Copy(A), Copy(B)
-    change = forger.write_raw("meta", f"homes/{B}/web/1", b"x")
+    change = forger.write_raw("meta", f"later/{B}/web/1", b"x")
     assert other.hear([change]) == ("cannot write a metadata entry that belongs to another node",)
 
 

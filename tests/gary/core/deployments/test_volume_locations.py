@@ -8,16 +8,16 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.volumes.claims import HomeRecord, VolumeClaim, order, since_after
 from gary.core.deployments.volumes.home_nodes import places
-from gary.core.deployments.volumes.volume_locations import HomeRecord, Location, MoveOrder, since_after
 from gary.spec import Mount, MountType, Partition
 from tests.gary.facts import G1, A, B, C, promise, service, spec, state, view
 
 NUMBERS = st.integers(0, 4)
-CLAIMS = st.lists(st.builds(Location, st.just("/srv"), st.just("1"), st.sampled_from([A, B, ""]), NUMBERS, NUMBERS))
+CLAIMS = st.lists(st.builds(VolumeClaim, st.just("/srv"), st.just("1"), st.sampled_from([A, B, ""]), NUMBERS, NUMBERS))
 
 
-def mounting(*homes: HomeRecord, read_only: bool = False, **paths: str) -> State:
+def mounting(*homes, read_only: bool = False, **paths: str) -> State:
     mounts = {name: (Mount(MountType.BIND, path, "/data", read_only=read_only),) for name, path in paths.items()}
     services = (service(name, mounts=own, partition=Partition.HOLD) for name, own in mounts.items())
     return state(specs={G1: spec(*services)}, homes=homes, format=2)
@@ -30,14 +30,15 @@ def home(node: str, slot: str, path: str, *, turn: int = 0, since: int = 1) -> H
 @given(CLAIMS, NUMBERS, st.integers(1, 4))
 def test_a_node_that_takes_data_over_wins_whatever_its_clock_shows(known, clock: int, turn: int) -> None:
     taken = home(C, "old/1", "/srv", turn=turn, since=since_after(known, clock, turn))
-    assert places(replace(mounting(taken, db="/srv"), located=tuple(known)), view(), "db/1") == {C}
+    assert places(mounting(taken, *known, db="/srv"), view(), "db/1") == {C}
 
 
 @given(CLAIMS, st.data())
 def test_the_order_of_the_claims_does_not_matter(claims, data) -> None:
     shuffled = data.draw(st.permutations(claims))
     assert (
-        State(located=tuple(claims)).data.locations.newest() == State(located=tuple(shuffled)).data.locations.newest()
+        State(volume_claims=tuple(claims)).data.locations.newest()
+        == State(volume_claims=tuple(shuffled)).data.locations.newest()
     )
 
 
@@ -55,7 +56,7 @@ def test_a_first_start_elsewhere_takes_no_data_from_a_slot_but_a_move_does() -> 
 
 
 def test_a_release_that_is_recorded_as_a_move_also_releases_the_volume() -> None:
-    known = replace(mounting(home(A, "db/1", "/srv"), db="/srv"), moves=(MoveOrder("db/1", 1, B),))
+    known = mounting(home(A, "db/1", "/srv"), order("db/1", 1, B), db="/srv")
     assert places(known, view(), "db/1") == {B}
 
 

@@ -15,7 +15,7 @@ from gary.core.deployments.containers.restart_backoff import RestartState
 from gary.core.deployments.documents.members import DocumentMember, MemberRole
 from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.status.problems import problems
-from gary.core.deployments.volumes.volume_locations import HomeRecord
+from gary.core.deployments.volumes.claims import HomeRecord
 from gary.model.identity import NodeId
 from gary.model.reasons import exited
 from gary.protocol.reading import read_or_none

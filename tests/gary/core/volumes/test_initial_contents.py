@@ -12,12 +12,13 @@ from gary.core.commands.volumes.mounts.initial_contents import Hosts, MountPlan,
 from gary.core.commands.volumes.mounts.path_search import PathSearchResult
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.volumes.claims import HomeRecord
 from gary.core.deployments.volumes.initial_contents import with_versions
-from gary.core.deployments.volumes.volume_locations import HomeRecord
 from gary.core.host.resources import AvailableResources
 from gary.model.errors import CommandError
 from gary.model.identity import Claim, Generation
 from gary.spec import Mount, MountType, Partition, Payload, Service, Spec
+from tests.gary.facts import claims
 
 MOUNT = Mount(MountType.BIND, "/srv/shop/db", "/db", beside="db", payload=Payload.of(b"1"), imprint="file:1")
 FULL = Hosts({"a": AvailableResources("a", runtimes=("docker",))}, str)
@@ -57,7 +58,7 @@ def test_another_checkout_keeps_the_path_that_an_older_gary_has_deployed() -> No
 
 @pytest.mark.parametrize(("on_home_node", "undone"), [("file:1", ("file:2",)), ("file:2", ())])
 def test_a_rollback_undoes_only_what_the_deploy_has_done_to_a_file(on_home_node: str, undone: tuple[str, ...]) -> None:
-    running = replace(after(MOUNT), homes=(HomeRecord("a", "web/1", 0, 0, (MOUNT.source,), "a"),))
+    running = replace(after(MOUNT), volume_claims=claims(HomeRecord("a", "web/1", 0, 0, (MOUNT.source,), "a")))
     spec = plan_initial_contents(
         running,
         shop(replace(MOUNT, imprint="file:2")),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gary.core.deployments.volumes.volume_locations import HomeRecord
+from gary.core.deployments.volumes.claims import HomeRecord
 from gary.core.volumes.retained_data import RetainedData
 from gary.storage.base import Table
 from gary.storage.memory import MemoryStorage

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 from gary.core.commands.command import Command
 from gary.core.commands.volumes.volumes import remove, slots_needing, volumes
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.volumes.volume_locations import HomeRecord, MoveOrder
+from gary.core.deployments.volumes.claims import HomeRecord, order
 from gary.core.io.io_requests import ListVolumes, RemoveVolume, RequestIo, VolumesSeen
 from gary.core.volumes.retained_data import RetainedData
 from gary.core.volumes.volume_list import COUNT_AGAIN_S, SIZES_TIMEOUT_S, Volumes
@@ -18,7 +18,7 @@ from gary.protocol import operations as ops
 from gary.runtime.base import Volume, VolumeLabels
 from gary.spec import Mount, MountType, Partition
 from tests.gary.core.task_host import TaskHost
-from tests.gary.facts import G1, A, B, promise, service, spec, state
+from tests.gary.facts import G1, A, B, claims, promise, service, spec, state
 
 DATA = Mount(MountType.VOLUME, "data", "/data")
 DB = service("db", mounts=(DATA,), partition=Partition.HOLD)
@@ -31,8 +31,13 @@ def test_a_volume_is_needed_on_the_home_node_of_its_slot_until_an_operator_moves
     assert slots_needing(known, A, Volume("data")) == ["db/1"], "a volume with an explicit name"
     assert slots_needing(known, A, Volume("shop_logs")) == []
     assert slots_needing(known, B, Volume("shop_data")) == []
-    assert slots_needing(replace(known, moves=(MoveOrder("db/1", 1, B),)), A, Volume("shop_data")) == []
-    assert slots_needing(replace(known, homes=(HOME, replace(HOME, node=B, since=0))), A, Volume("shop_data")) == []
+    assert slots_needing(replace(known, volume_claims=claims(HOME, order("db/1", 1, B))), A, Volume("shop_data")) == []
+    assert (
+        slots_needing(
+            replace(known, volume_claims=claims(HOME, replace(HOME, node=B, since=0))), A, Volume("shop_data")
+        )
+        == []
+    )
 
 
 def test_an_anonymous_volume_is_needed_while_its_slot_runs_here() -> None:

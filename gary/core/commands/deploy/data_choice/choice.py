@@ -14,7 +14,7 @@ from gary.core.commands.deploy.data_choice.copies import Copy, Standing
 from gary.core.commands.node_names import listed
 from gary.core.commands.volumes.mounts.initial_contents import Hosts, MountPlan, StoreExport, shown_size
 from gary.core.commands.volumes.mounts.path_search import PathSearchResult
-from gary.core.deployments.volumes.volume_locations import Location
+from gary.core.deployments.volumes.claims import VolumeClaim
 from gary.core.volumes.path_search import OTHER
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId
@@ -212,7 +212,7 @@ class Chooser:
 
     def _locate(self, wanted: Wanted, copy: Copy, *, is_released: bool = False) -> None:
         node = "" if is_released else copy.node
-        self.plan.locations.append(Location(self._source(wanted, copy), copy.index, node, self.clock, 1))
+        self.plan.locations.append(VolumeClaim(self._source(wanted, copy), copy.index, node, self.clock, 1))
 
     # Messages
 

@@ -18,9 +18,9 @@ from gary.core.commands.volumes.mounts.edits import EditPlan, choose_version
 from gary.core.commands.volumes.mounts.path_search import PathSearchResult
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.placement import after, is_suitable, refusal, requirement
+from gary.core.deployments.volumes.claims import VolumeClaim
 from gary.core.deployments.volumes.data_places import all_copies, assigned_node
 from gary.core.deployments.volumes.home_nodes import group_of, home_of, slots_on_same_host
-from gary.core.deployments.volumes.volume_locations import Location
 from gary.core.host.resources import AvailableResources
 from gary.core.volumes.path_search import OTHER
 from gary.model.errors import CommandError, ErrorCode
@@ -101,8 +101,8 @@ class MountPlan:
     edits: EditPlan = field(default_factory=EditPlan)
     waiting: set[str] = field(default_factory=set)
     read_volumes: dict[str, NodeId] = field(default_factory=dict)
-    locations: list[Location] = field(default_factory=list)
-    loans: list[Location] = field(default_factory=list)
+    locations: list[VolumeClaim] = field(default_factory=list)
+    loans: list[VolumeClaim] = field(default_factory=list)
     exports: dict[str, StoreExport] = field(default_factory=dict)
     ends_groups: bool = False
     earlier_clock: int = 0

@@ -17,8 +17,8 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.peers import ask_each
 from gary.core.commands.preconditions import is_peer
 from gary.core.commands.volumes.mounts.carry_over import writable_relative_mounts
+from gary.core.deployments.volumes.claims import HomeRecord
 from gary.core.deployments.volumes.initial_contents import SIZE_MARGIN_BYTES
-from gary.core.deployments.volumes.volume_locations import HomeRecord
 from gary.core.host.host_policy import normalised
 from gary.core.volumes.path_search import HIDDEN, OTHER, HashedPath, Search, SearchShared, salted_hash, trail
 from gary.model.errors import CommandError, ErrorCode
