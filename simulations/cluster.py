@@ -191,6 +191,8 @@ class Cluster:
             host.agent.standing.ledger.expulsions,
         )
         self.driver.input(host, life, lambda a, now: a.start(now))
+        if host.past.owners():
+            self.driver.report_past(host)
         self.driver.engine_changed(host)
 
     def _create_agent(self, host: Host, rng: random.Random) -> Agent:

@@ -84,6 +84,7 @@ from simulations import certificate_issuer
 from simulations.clock import Clock
 from simulations.content.directories import inspect_directories
 from simulations.content.host_data import Run
+from simulations.content.past import PastRequest
 from simulations.content.transfer_workers import TransferWorkers
 from simulations.host import WALL_S, Host, HungRequest
 from simulations.lan import Lan, Provider
@@ -529,6 +530,9 @@ class Driver:
         if self.transfer_service.answers(question):
             self.transfer_service.ask(host, question, partial(self._answer, host, life, 0.0, number))
             return
+        if isinstance(question, PastRequest):
+            self._answer(host, life, INSPECT_S, number, host.past.answer(question))
+            return
         match question:
             case InspectDirectories():
                 is_away = host.engine.is_down or host.engine_hangs
@@ -646,6 +650,9 @@ class Driver:
 
         transmit()
         self._clock.after(JOIN_TIMEOUT_S, on_response, IoFailure("no answer"))
+
+    def report_past(self, host: Host) -> None:
+        self.input(host, host.life, lambda a, now: a.past_found(host.past.owners(), now))
 
     def engine_changed(self, host: Host) -> None:
         self._schedule_listing(host, host.life, LOOK_S)

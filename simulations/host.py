@@ -26,6 +26,7 @@ from simulations.content.fences import Fence
 from simulations.content.files import Files
 from simulations.content.host_content import HostContent
 from simulations.content.host_data import HostData, replicated_keys
+from simulations.content.past import PastFiles
 from simulations.content.projects import Projects
 from simulations.timing import Timing
 
@@ -59,6 +60,7 @@ class Host:
     - ``rollbacks``: its contents before and after each time that a fault restored an old copy.
     - ``unwritten``: pending writes, which complete by ``written_at``.
     - ``content_store``: images and blobs. ``files``: files that containers mount. ``data``: what they wrote.
+    - ``past``: its usage samples and the logs of its removed containers.
     - ``volume_names``: the groups in the last ``KeepVolumeNames``.
     - ``lacks_btrfs``: the host cannot keep snapshots. ``fails_transfers``: other hosts cannot pull them.
     - ``free_disk_share``: how much of its disk is reported as free.
@@ -149,6 +151,7 @@ class Host:
     content_store: HostContent = field(default_factory=HostContent)
     files: Files = field(default_factory=Files)
     data: HostData = field(default_factory=HostData)
+    past: PastFiles = field(default_factory=PastFiles)
     volume_names: tuple[GroupNames, ...] = ()
     lacks_btrfs: bool = False
     kept_state_until_s: float | None = None

@@ -1,8 +1,10 @@
-"""Parse the times of ``gary logs --since`` and ``--until``, in the formats of ``docker logs``."""
+"""Parse the times of ``--since`` and ``--until``, in the formats of ``docker logs``."""
 
 from __future__ import annotations
 
+import math
 import re
+import time
 from datetime import datetime
 from decimal import Decimal
 
@@ -18,6 +20,19 @@ _DATE = re.compile(
     r"(?P<zone>Z|[+-][0-9]{2}:[0-9]{2})?"
 )
 _TIME_S_MAX = 10**11 - 1
+
+
+def parse_window(since: str | None, until: str | None) -> dict[str, float]:
+    """Return the arguments for a range of time, widened to whole microseconds so that it includes both ends."""
+    now_s, window = time.time(), {}
+    if since is not None:
+        window["since"] = math.floor(parse_time_s(since, now_s) * 10**6) / 10**6
+    if until is not None:
+        window["until"] = math.ceil(parse_time_s(until, now_s) * 10**6) / 10**6
+    if window.get("since", 0.0) > window.get("until", math.inf):
+        hint = "a duration counts back from now, as in --since 1h --until 10m"
+        raise BadInput("invalid times: --since is later than --until", hint=hint)
+    return window
 
 
 def parse_time_s(text: str, now_s: float) -> Decimal:

@@ -429,6 +429,12 @@ class Agent:
         self.here.failures.logged(stream, chunk, at_ns)
         return self._finish()
 
+    def past_found(self, owners: Collection[str], now: float) -> list[Effect]:
+        """Handle the list of all owners whose usage samples or logs are on this host's disk."""
+        self.here.clock.now = now
+        self.here.past.found(owners)
+        return self._finish()
+
     def is_log_held(self, stream: int) -> bool:
         """Whether reading the log stream should pause because its client is too slow (backpressure)."""
         return stream in self.here.log_readers and self.here.log_readers[stream].is_held

@@ -26,6 +26,7 @@ from gary.core.commands.node_interface import LogReader
 from gary.core.containers.failure_logs import Failures
 from gary.core.containers.launcher import Launcher
 from gary.core.containers.orphans import Orphans
+from gary.core.containers.past import Past
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.document_entries import MAPS
@@ -212,6 +213,7 @@ class Node:
             self.emit,
             self.evaluate,
         )
+        self.past = Past(lambda id: self.deployments[id].state if id in self.deployments else None, self.questions)
         self.advertising = Advertising(
             self.node,
             self.key.public,
@@ -691,6 +693,7 @@ class Node:
         del self.deployments[deployment]
         self.advertising.forget(deployment)
         self.failures.keep_only(self.deployments)
+        self.past.delete_unwanted()
         self.supply.drop(deployment)
         self.borrowers.forget(deployment)
         self.backups.look_soon(deployment)

@@ -75,6 +75,7 @@ from gary.daemon.networks.network_requirements import wait_until_installed
 from gary.daemon.networks.private_networks import HostNetworks
 from gary.daemon.old_state import expire_kept_state, open_storage
 from gary.daemon.own_memory import OwnMemory
+from gary.daemon.past.host_past import HostPast
 from gary.daemon.uploads.mounts import Files
 from gary.daemon.work_threads import WorkThreads
 from gary.model.errors import CommandError, ErrorCode, GaryError, StorageFailed, error_in
@@ -219,6 +220,7 @@ class Daemon:
             content=self._content,
             files=self._files,
             data=self._data,
+            past=HostPast(self._config.state_dir, self._runtimes),
         )
         for node in trust.ledger.expulsions:
             self._transport.expel(node)
@@ -262,6 +264,7 @@ class Daemon:
             for loop in engine.loops():
                 self._spawn(loop)
         self._spawn(self._do_periodic_work())
+        self._spawn(self._io.past.run(self._agent, self._enqueue))
         self._spawn(expire_kept_state(self._config.state_dir))
         self._spawn(self._io.resources.memory.run(self._report_memory, self._report_overload))
         self._spawn(watch_subnets(subnets, self._report_subnets))

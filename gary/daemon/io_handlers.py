@@ -21,6 +21,7 @@ from gary.daemon.data_handlers import HostData
 from gary.daemon.images.content import HostContent
 from gary.daemon.networks.cluster_sockets import HostSockets
 from gary.daemon.networks.private_networks import HostNetworks
+from gary.daemon.past.host_past import HostPast
 from gary.daemon.uploads.mounts import Files
 from gary.daemon.work_threads import work_group
 from gary.runtime.base import ContainerRuntime
@@ -64,6 +65,9 @@ HANDLERS: Final[Mapping[str, str]] = {
     "AdoptVolumes": "projects.adopt_volumes",
     "StopOthers": "projects.stop_others",
     "RemoveNetworks": "projects.remove_networks",
+    # Usage samples and the logs of removed containers
+    "ReadUsage": "past.read_usage",
+    "DeletePast": "past.delete",
     # Networks
     "ApplyNetwork": "networks.apply",
     "AnswerNames": "networks.answer_names",
@@ -177,6 +181,7 @@ class IoHandlers:
     content: HostContent
     files: Files
     data: HostData
+    past: HostPast
 
     def handler_of(self, kind: type[IoRequest[Any]]) -> Callable[[Any], Awaitable[object]]:
         handler: Callable[[Any], Awaitable[object]] = attrgetter(HANDLERS[kind.__name__])(self)

@@ -402,6 +402,19 @@ LOCAL_STATS: Operation[usage.UsageReport] = Operation("local_stats", {_MEMBER: "
 LOCAL_HOST_STATS: Operation[usage.UsageReport] = Operation(
     "local_host_stats", {_NODE: "status.stats:Measurements.report"}
 )
+_PERIOD = (Field("since", timestamp, None), Field("until", timestamp, None), Field("points", count, 120))
+PAST_USAGE: Operation[usage.PastUsageReply] = Operation(
+    "past_usage", {_VIEW: "status.past_usage:of_application"}, f"{_GET}/usage", *_PERIOD
+)
+PAST_HOST_USAGE: Operation[usage.PastUsageReply] = Operation(
+    "past_host_usage", {_SOCKET | _NO_KEY: "status.past_usage:of_hosts"}, "GET /v1/usage", *_PERIOD
+)
+LOCAL_PAST_USAGE: Operation[usage.PastUsageReport] = Operation(
+    "local_past_usage", {_MEMBER: "status.past_usage:own"}, "", *_PERIOD
+)
+LOCAL_PAST_HOST_USAGE: Operation[usage.PastUsageReport] = Operation(
+    "local_past_host_usage", {_NODE: "status.past_usage:own"}, "", *_PERIOD
+)
 
 _EVENTS = (Field("app", text(255), None), _FOLLOW)
 _EVENTS_TRAITS = _STREAMS | _ON_FULL_DISK | _ON_NETWORKS | Trait.ENDS_ON_EXPULSION

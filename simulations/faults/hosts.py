@@ -10,6 +10,7 @@ from gossip import VERSIONS, VersionRange
 from simulations.content.files import Files
 from simulations.content.host_content import HostContent
 from simulations.content.host_data import HostData
+from simulations.content.past import PastFiles
 from simulations.faults.base import FaultContext, Undo, kill_agents, no_undo
 from simulations.host import Host
 from simulations.units import Seconds, Share
@@ -44,6 +45,7 @@ def empty_host(host: Host, now: float) -> None:
     host.content_store = HostContent()
     host.files = Files()
     host.data = HostData()
+    host.past = PastFiles()
     host.storage.wipe()
     for container in host.engine.present(now):
         host.engine.vanish(container.id)

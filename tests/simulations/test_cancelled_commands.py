@@ -18,6 +18,7 @@ COMMANDS = {
     "status": {},
     "stats": {},
     "host_stats": {},
+    "past_usage": {},
     "doctor": {},
     "volumes": {"sizes": True},
     "logs": {"follow": True},

@@ -1,8 +1,6 @@
 """``gary logs``: print or follow the logs of containers, or the last logs of failed containers."""
 
 import itertools
-import math
-import time
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Annotated
 
@@ -14,7 +12,7 @@ from gary.cli.exit_codes import BadInput
 from gary.cli.options import AsJson, Follow, client, split_source
 from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_container_lines, print_json, print_stderr
-from gary.cli.times import parse_time_s
+from gary.cli.times import parse_window
 from gary.core.commands.node_names import listed
 from gary.model.errors import CommandError, ErrorCode
 from gary.protocol import operations as ops
@@ -85,7 +83,7 @@ def logs(
             "cannot use --follow with --previous: a failed container writes no more logs",
             hint="remove --follow or --previous",
         )
-    window = _window(since, until)
+    window = parse_window(since, until)
     options = {"tail": tail, "timestamps": timestamps, **window}
     printer, name = _Printer(has_timestamps=timestamps, as_json=as_json), application(agent, source)
     agent.before_waiting = printer.flush
@@ -100,19 +98,6 @@ def logs(
     if window and left_out:
         message = f"the logs of {listed(left_out)} are missing"
         raise CommandError(ErrorCode.UNAVAILABLE, message, "to see all lines, omit --since and --until")
-
-
-def _window(since: str | None, until: str | None) -> dict[str, float]:
-    """Return the arguments for a range of time, widened to whole microseconds so that it includes both ends."""
-    now_s, window = time.time(), {}
-    if since is not None:
-        window["since"] = math.floor(parse_time_s(since, now_s) * 10**6) / 10**6
-    if until is not None:
-        window["until"] = math.ceil(parse_time_s(until, now_s) * 10**6) / 10**6
-    if window.get("since", 0.0) > window.get("until", math.inf):
-        hint = "a duration counts back from now, as in --since 1h --until 10m"
-        raise BadInput("invalid times: --since is later than --until", hint=hint)
-    return window
 
 
 class _Printer:

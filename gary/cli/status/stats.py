@@ -1,7 +1,6 @@
-"""``gary stats``: show the CPU and memory usage of replicas and hosts, live or once."""
+"""``gary stats``: show the CPU and memory usage of replicas and hosts, live, once or in the past."""
 
 import time
-from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import TYPE_CHECKING, Annotated
@@ -14,6 +13,7 @@ from gary.cli.exit_codes import BadInput
 from gary.cli.options import AsJson, client, split_source
 from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_json, show
+from gary.cli.times import parse_window
 from gary.core.commands.node_names import listed
 from gary.model.errors import CommandError, ErrorCode
 from gary.protocol import operations as ops
@@ -27,7 +27,7 @@ INTERVAL_S = 1.0
 """The minimum time between two requests. A measurement itself takes that long."""
 
 
-@subcommand("gary stats", "gary stats shop/web", "gary stats shop --no-stream --json")
+@subcommand("gary stats", "gary stats shop/web", "gary stats shop --since 12h", "gary stats shop --no-stream --json")
 def stats(
     context: typer.Context,
     source: Annotated[
@@ -38,6 +38,12 @@ def stats(
         ),
     ] = None,
     no_stream: Annotated[bool, typer.Option("--no-stream", help="Print one measurement and exit.")] = False,
+    since: Annotated[
+        str | None, typer.Option(metavar="TIME", help="Show the usage from this time on, at most a week ago, and exit.")
+    ] = None,
+    until: Annotated[
+        str | None, typer.Option(metavar="TIME", help="Show the usage up to this time. Without --since, for an hour.")
+    ] = None,
     as_json: AsJson = False,
 ) -> None:
     """Show the CPU and memory usage of replicas and hosts, until Ctrl-C.
@@ -46,12 +52,20 @@ def stats(
     include everything that runs there. If it has a cgroup limit, as in LXC, that is its total.
 
     A replica's memory is counted as in 'docker stats', or as PSS for a plain process and without a memory cgroup.
+
+    For --since, each host keeps a sample of each minute: the mean CPU usage, and the memory and the disk at the
+    minute's end. So a shorter peak of memory may not show. TIME is as in 'gary logs'. PEAK AT is local time, and exact
+    to the minute for a period of up to six hours. A full bar is 100%, or for a replica's memory its peak.
     """
     from gary.cli.output import live
     from gary.cli.status.stats_output import stats_page
 
-    agent = client(context)
-    measure = partial(_of_cluster, agent) if source is None else _of_source(agent, source.lower())
+    window, agent = parse_window(since, until), client(context)
+    selected = None if source is None else _selected(agent, source.lower())
+    if window:
+        _show_past(agent, selected, window, as_json=as_json)
+        return
+    measure = partial(_of_cluster, agent) if selected is None else partial(_of_source, agent, *selected)
     if not no_stream:
         live.watch(live.polled(measure, INTERVAL_S), stats_page, as_json=as_json)
     elif as_json:
@@ -60,7 +74,21 @@ def stats(
         show(stats_page(measure()))
 
 
-def _of_source(agent: Client, source: str) -> Callable[[], "StatsOutput"]:
+def _show_past(
+    agent: Client, selected: tuple[str, str | None] | None, window: dict[str, float], *, as_json: bool
+) -> None:
+    from gary.cli.status import past_usage
+    from gary.cli.status.past_usage_output import past_usage_page
+
+    answer = past_usage.of_application(agent, *selected, window) if selected else past_usage.of_cluster(agent, window)
+    if as_json:
+        print_json(answer)
+    else:
+        show(past_usage_page(answer))
+
+
+def _selected(agent: Client, source: str) -> tuple[str, str | None]:
+    """Return the application and the service that ``source`` names."""
     app, service, index = split_source(source)
     if index is not None:
         raise BadInput(f"invalid name {source!r}: expected APP or APP/SERVICE")
@@ -69,15 +97,15 @@ def _of_source(agent: Client, source: str) -> Callable[[], "StatsOutput"]:
     if service is not None and service not in services:
         hint = f"the services of {app} are {listed(services)}"
         raise CommandError(ErrorCode.NOT_FOUND, f"no such service {service!r}", hint)
+    return app, service
 
-    def measure() -> "StatsOutput":
-        answer = agent.call(ops.STATS, app=app)
-        replicas = [row for row in answer["replicas"] if service in (None, row["service"])]
-        hosts = [row for row in answer["hosts"] if any(row["node"] == one["node"] for one in replicas)]
-        application: ApplicationStats = {"name": app, "replicas": replicas, "unavailable": None}
-        return {"at": time.time(), "applications": [application], "hosts": hosts, "unanswered": [], "withheld": []}
 
-    return measure
+def _of_source(agent: Client, app: str, service: str | None) -> "StatsOutput":
+    answer = agent.call(ops.STATS, app=app)
+    replicas = [row for row in answer["replicas"] if service in (None, row["service"])]
+    hosts = [row for row in answer["hosts"] if any(row["node"] == one["node"] for one in replicas)]
+    application: ApplicationStats = {"name": app, "replicas": replicas, "unavailable": None}
+    return {"at": time.time(), "applications": [application], "hosts": hosts, "unanswered": [], "withheld": []}
 
 
 def _of_cluster(agent: Client) -> "StatsOutput":

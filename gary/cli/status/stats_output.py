@@ -16,6 +16,7 @@ from gary.core.commands.node_names import counted
 
 if TYPE_CHECKING:
     from gary.protocol.replies.diagnostics import HostStats, ReplicaStats, StatsOutput
+    from gary.protocol.replies.usage import PastUsageOutput
 
 _FRAME_LINES = 9
 """The lines of the page that are not rows: headings, gaps and notes."""
@@ -29,7 +30,7 @@ def stats_page(answer: StatsOutput, height: int | None = None) -> RenderableType
         for application in answer["applications"]
         for row in in_slot_order(application["replicas"])
     ]
-    hosts, notes = answer["hosts"], _notes(answer)
+    hosts, notes = answer["hosts"], hidden_notes(answer)
     room = len(replicas) + len(hosts) if height is None else max(2, height - _FRAME_LINES - len(notes))
     hosts_max = max(room // 2, room - len(replicas))
     parts = _section(_replicas_table, replicas, room - min(len(hosts), hosts_max), "replicas")
@@ -77,7 +78,8 @@ def _figures(row: HostStats | ReplicaStats, limit_bytes: int | None) -> tuple[st
     )
 
 
-def _notes(answer: StatsOutput) -> list[str]:
+def hidden_notes(answer: StatsOutput | PastUsageOutput) -> list[str]:
+    """Return a note for the applications that are not shown."""
     notes = [
         f"{row['name']} is not shown: {row['unavailable']}" for row in answer["applications"] if row["unavailable"]
     ]

@@ -16,6 +16,7 @@ from gary.core.access.trust.trust import Trust
 from gary.core.backups.manager import BackupManager
 from gary.core.clock import Clock
 from gary.core.containers.failure_logs import Failures
+from gary.core.containers.past import Past
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.generations.proposals import CheckedSpec, Proposal
@@ -83,6 +84,7 @@ class CommandedNode(Protocol):
     engines: Engines
     inventory: Inventory
     failures: Failures
+    past: Past
     volumes: Volumes
     standing: TrustState
     key_access: KeyAccess

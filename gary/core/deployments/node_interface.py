@@ -13,6 +13,7 @@ from typing import Protocol
 from gary.core.access.key_access import KeyAccess
 from gary.core.clock import Clock
 from gary.core.containers.failure_logs import Failures
+from gary.core.containers.past import Past
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.external_secret_values import Value
@@ -281,6 +282,7 @@ class MemberNode(Protocol):
     engines: Engines
     inventory: Inventory
     failures: Failures
+    past: Past
     outbox: Outbox
     questions: IoRequests
     events: EventLog

@@ -1,7 +1,4 @@
-"""Measures the CPU and memory usage of this host and its containers, and its disk.
-
-Nothing runs between two requests.
-"""
+"""Measures the CPU and memory usage of this host and its containers, and its disk."""
 
 from __future__ import annotations
 
@@ -49,10 +46,16 @@ async def _twice(sample: Callable[[], Awaitable[T]]) -> tuple[T, T]:
 async def _of_host(state_dir: Path, runtimes: Iterable[ContainerRuntime]) -> HostLoad | str:
     try:
         before, after = await _twice(lambda: asyncio.to_thread(host.cpu_times))
-        memory = await asyncio.to_thread(host_memory)
-        disks = await asyncio.to_thread(disk_spaces, state_dir, runtimes)
+        return await asyncio.to_thread(host_load, before, after, state_dir, runtimes)
     except (OSError, ValueError) as error:
         return f"cannot read the host's usage: {error}"
+
+
+def host_load(
+    before: host.CpuTimes, after: host.CpuTimes, state_dir: Path, runtimes: Iterable[ContainerRuntime]
+) -> HostLoad:
+    """Blocks, and raises ``OSError`` or ``ValueError``."""
+    memory, disks = host_memory(), disk_spaces(state_dir, runtimes)
     share = (after.busy_ticks - before.busy_ticks) / max(1, after.total_ticks - before.total_ticks)
     used_bytes = memory.total_bytes - memory.available_bytes
     sizes = ((each.total_bytes - each.free_bytes, each.total_bytes) for each in disks if each.total_bytes)
@@ -66,8 +69,7 @@ async def _of_containers(runtime: ContainerRuntime, ids: Sequence[str]) -> Mappi
     try:
         async with asyncio.timeout(TIMEOUT_S):
             before, after = await _twice(lambda: runtime.usage(ids))
-            if isinstance(runtime, LocalRuntime):
-                after = await asyncio.to_thread(_corrected, after, await runtime.main_processes(after))
+            after = await corrected_usages(runtime, after)
     except TimeoutError:
         return dict.fromkeys(ids, f"the {runtime.name} runtime did not report usage within {TIMEOUT_S:g} s")
     except RuntimeFailure as error:
@@ -75,7 +77,14 @@ async def _of_containers(runtime: ContainerRuntime, ids: Sequence[str]) -> Mappi
     except (OSError, ValueError) as error:
         return dict.fromkeys(ids, f"cannot read the host's memory: {error}")
     missing = f"the {runtime.name} runtime reports no usage for it"
-    return {id: _load(before[id], after[id]) if id in before and id in after else missing for id in ids}
+    return {id: container_load(before[id], after[id]) if id in before and id in after else missing for id in ids}
+
+
+async def corrected_usages(runtime: object, usages: Mapping[str, Usage]) -> Mapping[str, Usage]:
+    """Raises ``RuntimeFailure``, ``OSError`` or ``ValueError``."""
+    if not isinstance(runtime, LocalRuntime):
+        return usages
+    return await asyncio.to_thread(_corrected, usages, await runtime.main_processes(usages))
 
 
 def _corrected(usages: Mapping[str, Usage], pids: Mapping[str, int]) -> Mapping[str, Usage]:
@@ -88,7 +97,7 @@ def _corrected(usages: Mapping[str, Usage], pids: Mapping[str, int]) -> Mapping[
     return found
 
 
-def _load(before: Usage, after: Usage) -> ContainerLoad:
+def container_load(before: Usage, after: Usage) -> ContainerLoad:
     elapsed_s = after.at_s - before.at_s
     # A container that restarted between the samples counts its CPU time from zero again.
     cpus = max(0.0, after.cpu_s - before.cpu_s) / elapsed_s if elapsed_s > 0 else 0.0

@@ -27,6 +27,7 @@ from gary.daemon.images.content import HostContent
 from gary.daemon.io_handlers import HANDLERS, IoHandlers
 from gary.daemon.networks.cluster_sockets import HostSockets
 from gary.daemon.networks.private_networks import HostNetworks
+from gary.daemon.past.host_past import HostPast
 from gary.daemon.uploads.mounts import Files
 from gary.runtime.docker.runtime import DockerRuntime
 from gary.runtime.errors import EngineUnavailable
@@ -59,6 +60,7 @@ def io(tmp_path: Path, engine: Mock) -> IoHandlers:
         content=content,
         files=files,
         data=HostData(config, runtimes, Policy(), files, content),
+        past=HostPast(tmp_path, runtimes),
     )
 
 

@@ -14,7 +14,9 @@ from gary.model.roles import Role
 from gary.protocol.operations import OPERATIONS
 from tests.simulations.support import app, asked, cluster_of, long, settled
 
-_VIEW = "actions backups endpoints events history logs moves placement promises replication snapshots stats status"
+_VIEW = """
+    actions backups endpoints events history logs moves past_usage placement promises replication snapshots stats status
+"""
 _DEPLOY = f"""
     {_VIEW} backup cancel_move container_ticket deploy end_run move network rebalance resolve resolve_run restart
     left_edits rollback run scale secret snapshot_files start start_run stop
@@ -30,12 +32,13 @@ _CLUSTER_ADMIN = (
     f"{_CLUSTER} {_NOTIFY} backups deploy events export_data grant_cluster read_backup resolve restore trust revoke_key"
     " grant_pattern purge"
 )
-_NO_KEY = "holders host_stats nodes ps relay version"
+_NO_KEY = "holders host_stats nodes past_host_usage ps relay version"
 _NODES = """
     check_addresses check_replication clock data_capacity dial_back drain_node identify_image local_events
     local_host_stats layer_files lock_repository_creation order search_paths search_project share_notices version
     check_grant check_needs earlier_images end_left_groups export_left_data report_left_data search_data share_losses
     search_network search_users search_domains count_previews list_own_data purge_host kept_state
+    local_past_host_usage
 """
 PERMITTED = {
     "socket": f"""
@@ -60,7 +63,7 @@ PERMITTED = {
         content_holdings content_ticket data_ticket delete_snapshot end_move end_run group_reports
         local_logs local_previous_logs local_stats measure_data move_progress offer_slots
         measure_live report resolve_run run run_backup snapshot_ticket start_run accept_findings
-        inspect_upload list_upload
+        inspect_upload list_upload local_past_usage
     """,
 }
 ROLES = [str(role) for role in Role]

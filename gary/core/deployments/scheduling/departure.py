@@ -90,7 +90,7 @@ class Departure:
         """Leave the deployment after this node has run none of its containers for a while, if enough members remain.
 
         A node that leaves the cluster does so as soon as it has handed everything over. Any other draining node stays a
-        member, and keeps publishing the deployment's ports.
+        member, and keeps publishing the deployment's ports. So does a node that still has its logs or usage samples.
         """
         is_leaving = self._node.advertising.is_leaving
         is_in_use = bool(containers) or self._slots.is_busy or self._sync.is_awaited
@@ -107,7 +107,7 @@ class Departure:
             self._idle_since = now
         if not is_leaving and now - self._idle_since < IDLE_MEMBER_S:
             wake_up.by(self._idle_since + IDLE_MEMBER_S)
-        elif self._node.supply.hand_over(self._id):
+        elif (is_leaving or not self._node.past.has(self._id)) and self._node.supply.hand_over(self._id):
             self.leave(now)
 
     def _is_handed_over(self, view: ClusterView) -> bool:

@@ -171,6 +171,40 @@ def test_stats_of_a_service_streams_its_replicas_and_hosts_until_the_application
     assert "the services of shop are web" in gary(agent, "stats", "shop/db").stderr
 
 
+def test_stats_since_shows_each_peak_with_its_time_and_names_the_hosts_that_are_missing(
+    agent: AgentDouble, commands: PreparedCommands
+) -> None:
+    cpu, memory = [0.0, None, 100.0, 50.0], [32 << 20, None, 16 << 20, 64 << 20]
+    series = {"cpu_percent": cpu, "cpu_percent_max": cpu, "memory_bytes": memory, "memory_limit_bytes": 128 << 20}
+    series |= {"node": A, "node_name": "zeta"}
+    reply = {
+        "since": NOON_S,
+        "until": NOON_S + 240,
+        "step_s": 60,
+        "hosts": [{**series, "disk_percent": [10.0, None, 10.0, 10.0]}],
+        "replicas": [{**series, "slot": "web/1", "service": "web"}],
+        "missing": [{"node": B, "node_name": "alpha", "unavailable": "the node is down"}],
+    }
+    listing = {"deployments": [{"name": "shop"}], "unanswered": []}
+    commands.answers = {"ps": listing, "status": WHOLE, "past_usage": reply, "past_host_usage": reply}
+    at = [time.strftime("%a %H:%M", time.localtime(NOON_S + 60 * minute)) for minute in range(4)]
+    for source in ((), ("shop/web",)):
+        output = gary(agent, "stats", *source, "--since", "1h").stdout
+        *lines, _, missing = [" ".join(line.split()) for line in output.splitlines() if line.strip("─")]
+        assert lines == [
+            "REPLICA USAGE OVER TIME PEAK PEAK AT",
+            f"shop/web/1 CPU ▁·█▅ 100% {at[2]}",
+            f"on zeta memory ▅·▃█ 64 MiB (50%) {at[3]}",
+            "HOST USAGE OVER TIME PEAK PEAK AT",
+            f"zeta CPU ▁·█▅ 100% {at[2]}",
+            f"memory ▃·▂▅ 64 MiB (50%) {at[3]}",
+            f"disk ▂·▂▂ 10% {at[0]}",
+        ]
+        assert missing == "the samples of alpha are missing: the node is down"
+    commands.answers["past_usage"] = {**reply, "replicas": [], "missing": []}
+    assert gary(agent, "stats", "shop", "--until", "1h").stdout.startswith("There are no samples from ")
+
+
 def test_live_stats_keep_the_busiest_replicas_if_the_terminal_is_too_low() -> None:
     replicas = [{**USAGE["replicas"][1], "slot": f"web/{number}", "cpu_percent": number} for number in range(50)]
     shop, console = {"name": "shop", "replicas": replicas, "unavailable": None}, Console(width=100)

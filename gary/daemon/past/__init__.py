@@ -1,0 +1,1 @@
+"""What this host keeps on its disk for a week: usage samples, and the logs of removed containers."""
