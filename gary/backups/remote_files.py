@@ -21,6 +21,8 @@ from gary.text.shell_commands import shell_command
 from gary.volumes.errors import DataError
 
 _TIMEOUT_S: Final = 20.0
+_PAGES_MAX: Final = 300
+"""An empty repository has at most 256 entries in one folder."""
 _EMPTY_SHA256: Final = hashlib.sha256().hexdigest()
 
 
@@ -45,7 +47,7 @@ class SftpFiles:
 
 class S3Files:
     def __init__(self, repository: Repository) -> None:
-        address = repository.address.removeprefix("s3:")
+        address = repository.address.removeprefix("s3:").removeprefix("//")
         self._url = urlsplit(address if "://" in address else f"https://{address}")
         self._host = self._url.netloc
         self._bucket, _, prefix = posixpath.normpath(self._url.path)[1:].partition("/")
@@ -54,17 +56,26 @@ class S3Files:
         self._region = self._variables.get("AWS_DEFAULT_REGION", "us-east-1")
 
     async def entries(self, folders: Sequence[str]) -> list[str]:
-        names = []
-        for folder in folders:
-            prefix = posixpath.join(self._prefix, folder, "")
-            query = {"delimiter": "/", "list-type": "2", "prefix": prefix}
+        listings = [await asyncio.to_thread(self._names_in, posixpath.join(self._prefix, each, "")) for each in folders]
+        return [name.removeprefix(self._prefix).removesuffix("/") for names in listings for name in names]
+
+    def _names_in(self, prefix: str) -> list[str]:
+        """A server may end a page anywhere, even before its first name."""
+        names, page = list[str](), dict[str, str]()
+        for _ in range(_PAGES_MAX):
+            query = {**page, "delimiter": "/", "list-type": "2", "prefix": prefix}
             try:
-                listing = ElementTree.fromstring(await asyncio.to_thread(self._request, "GET", "", query))
+                listing = ElementTree.fromstring(self._request("GET", "", query))
             except ElementTree.ParseError as error:
                 raise DataError(f"{self._host} sent an invalid or very long list of objects") from error
             found = (*listing.iterfind("{*}Contents/{*}Key"), *listing.iterfind("{*}CommonPrefixes/{*}Prefix"))
             names += [each.text for each in found if each.text and each.text != prefix]
-        return [name.removeprefix(self._prefix).removesuffix("/") for name in names]
+            if listing.findtext("{*}IsTruncated", "").strip().lower() != "true":
+                return names
+            if not (token := listing.findtext("{*}NextContinuationToken")):
+                break
+            page = {"continuation-token": token}
+        raise DataError(f"{self._host} sent only a part of the list of objects")
 
     async def read(self, path: str) -> bytes:
         return await asyncio.to_thread(self._request, "GET", self._prefix + path, {})

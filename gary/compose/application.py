@@ -18,6 +18,7 @@ from gary.compose.errors import ComposeError, ComposeErrors, InvalidValue, Place
 from gary.compose.external_networks import external_networks
 from gary.compose.fixed_addresses import check_fixed_addresses
 from gary.compose.interpolation import Lookup
+from gary.compose.jobs import with_jobs_as_services
 from gary.compose.mounts import read_volumes, short_syntax_paths, table_of
 from gary.compose.names import WRITTEN_NAME_RULE, with_normalized_names, with_original_name_alias
 from gary.compose.networks import (
@@ -75,6 +76,7 @@ class Application:
     - ``creatable_paths``: the absolute bind mount sources that Compose would create if they are missing.
     - ``skipped``: the services that have profiles, none of which is active.
     - ``external_networks``: the shared networks that must exist already.
+    - ``with_own_ranges``: the services whose IP ranges are not meant as Docker's, by ``x-gary.check_ranges``.
     """
 
     spec: Spec
@@ -85,6 +87,7 @@ class Application:
     creatable_paths: tuple[str, ...] = ()
     skipped: frozenset[str] = frozenset()
     external_networks: frozenset[str] = frozenset()
+    with_own_ranges: frozenset[str] = frozenset()
 
 
 def load(
@@ -117,12 +120,13 @@ def read(
     env_files: Sequence[Path] | None = None,
     profiles: Sequence[str] = (),
     services: Collection[str] = (),
+    container_variables: Mapping[str, str] | None = None,
     warn: Warn = lambda warning: None,
 ) -> Application:
     """Parse several Compose files like ``load``; later files override earlier ones.
 
     ``profiles`` takes precedence over ``COMPOSE_PROFILES``. The profiles of ``services`` are active too. With empty
-    ``env_files``, not even ``.env`` is read.
+    ``env_files``, not even ``.env`` is read. Each container gets the ``container_variables`` that it does not set.
     """
     directory = next((source.path for source in sources if source.path), Path("-")).absolute().parent
     problems = Problems()
@@ -144,19 +148,42 @@ def read(
         tree, renamed = with_normalized_names(assembly.tree(sources, lookup), problems, assembly.warn)
         active_profiles = profiles or [profile.strip() for profile in (lookup("COMPOSE_PROFILES") or "").split(",")]
         left_out = _inactive_services(tree.entries, set(active_profiles), services, problems, warn)
+        tree, only_scheduled = with_jobs_as_services(tree, problems, assembly.warn)
         tree = _with_hooks(chosen, tree, assembly, left_out, renamed)
-        spec, builds, declarations = _application(chosen, tree, assembly, lookup, left_out, renamed)
+        spec, builds, declarations = _application(
+            chosen, tree, assembly, lookup, left_out, renamed, container_variables or {}
+        )
+        with_own_ranges = _with_own_ranges(tree, problems)
     except InvalidValue as wrong:
         problems.add(wrong.place, wrong.reason, wrong.hint, kind=wrong.kind)
         raise ComposeErrors(with_syntax_hints(problems.errors, assembly.texts)) from wrong
     if problems.errors or problems.conflicts:
         raise ComposeErrors(with_syntax_hints(problems.errors or problems.conflicts, assembly.texts))
+    marked = (replace(each, is_only_scheduled=each.name in only_scheduled) for each in spec.services)
+    spec = replace(spec, services=tuple(marked)) if only_scheduled else spec
     written = entries_under(tree, "services")
     with_partition = frozenset(key for key in written if under(written[key].value, "x-gary", "partition"))
     creatable_paths = short_syntax_paths(written, spec)
     external = external_networks(spec, tree)
     return Application(
-        _canonical(spec, tree), own_name, builds, declarations, with_partition, creatable_paths, left_out, external
+        _canonical(spec, tree),
+        own_name,
+        builds,
+        declarations,
+        with_partition,
+        creatable_paths,
+        left_out,
+        external,
+        with_own_ranges,
+    )
+
+
+def _with_own_ranges(tree: Table, problems: Problems) -> frozenset[str]:
+    flags = {
+        name: under(each.value, "x-gary", "check_ranges") for name, each in entries_under(tree, "services").items()
+    }
+    return frozenset(
+        name for name, node in flags.items() if node and not problems.read(parsed(values.flag), node, True)
     )
 
 
@@ -189,7 +216,7 @@ def _with_hooks(
     app: str, tree: Table, assembly: Assembly, left_out: frozenset[str], renamed: Mapping[str, str]
 ) -> Table:
     tree, owners = with_pre_start_jobs(
-        tree, left_out, lambda name: _default_image(app, name, renamed), assembly.problems
+        tree, left_out, lambda name: _default_image(app, name, renamed), assembly.problems, assembly.warn
     )
     for job, owner in owners.items():
         if lookup := assembly.lookups.get(renamed.get(owner, owner)):
@@ -198,7 +225,13 @@ def _with_hooks(
 
 
 def _application(
-    name: str, tree: Table, assembly: Assembly, lookup: Lookup, left_out: frozenset[str], renamed: Mapping[str, str]
+    name: str,
+    tree: Table,
+    assembly: Assembly,
+    lookup: Lookup,
+    left_out: frozenset[str],
+    renamed: Mapping[str, str],
+    container_variables: Mapping[str, str],
 ) -> tuple[Spec, tuple[Build, ...], Declarations]:
     directory, problems, warn = assembly.directory, assembly.problems, assembly.warn
     entries = keys.supported_entries(tree, keys.TOP, problems)
@@ -218,7 +251,9 @@ def _application(
     everywhere = _read_same_everywhere(gary, directory, volumes, problems)
     names = Names((), networks)
     declarations = read_declarations(entries, directory, assembly.variables, problems)
-    context = ServiceContext(directory, lookup, volumes, tuple(everywhere), names, problems, warn, {}, declarations)
+    context = ServiceContext(
+        directory, lookup, volumes, tuple(everywhere), names, problems, warn, {}, declarations, container_variables
+    )
     services, builds = _services(name, entries, left_out, tree, context, renamed, assembly.lookups)
     check_fixed_addresses(services, networks, tree, problems)
     routed, networks = with_domains(services, networks, entries_under(tree, "services"), problems)

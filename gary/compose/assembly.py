@@ -16,6 +16,7 @@ from typing import Final
 from gary.compose import keys
 from gary.compose.errors import ErrorKind, InvalidValue, Place, Problems, WarnAt
 from gary.compose.interpolation import Lookup
+from gary.compose.jobs import with_jobs_among_services
 from gary.compose.merge import cleared, merged_tables
 from gary.compose.readers import host_path, is_null, items, table, text
 from gary.compose.redaction import Redactor
@@ -81,7 +82,7 @@ class Assembly:
         found = []
         for node in parse(self.texts[source.shown], top, lookup, self.problems, self.warn, only):
             if isinstance(node, Table):
-                found.append(node)
+                found.append(with_jobs_among_services(node))
             elif not is_null(node):
                 raise InvalidValue(node.place, "not a Compose file: expected a mapping with a services key")
         return found

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from functools import partial
 
 from gary.compose import keys, values
 from gary.compose.errors import InvalidValue, Problems
 from gary.compose.mounts import table_of
-from gary.compose.readers import absolute_path, parsed, read_list, sorted_pairs, table, text
+from gary.compose.readers import absolute_path, is_null, parsed, read_list, sorted_pairs, table, text
 from gary.compose.tree import Entry, Node
 from gary.spec.engine_settings import SETTINGS, Kind, Setting
 from gary.spec.model import SettingValue
@@ -21,6 +22,7 @@ def read_settings(entries: Mapping[str, Entry], problems: Problems) -> tuple[tup
     found = (
         (key, problems.read(partial(_value, SETTINGS[key], problems), written[key].value, ""))
         for key in sorted(written.keys() & SETTINGS.keys())
+        if key != "umask" or not is_null(written[key].value)
     )
     return tuple((key, value) for key, value in found if value not in ("", ()))
 
@@ -39,12 +41,21 @@ def _value(setting: Setting, problems: Problems, node: Node) -> SettingValue:
 
 
 def _number(setting: Setting, written: str) -> int:
+    if setting.kind is Kind.OCTAL:
+        return _octal(written, setting.high)
     if written[-1:].isalpha():
         if setting.kind in (Kind.BYTES, Kind.RATES):
             return values.size_bytes(written)
         if setting.kind is Kind.MICROSECONDS:
             return round(values.duration_s(written) * 1e6)
     return values.integer(written, setting.low, setting.high)
+
+
+def _octal(written: str, high: int) -> int:
+    """Compose reads ``27`` as a decimal number, and a shell as an octal one. So the leading zero is required."""
+    if not re.fullmatch(r"0(?:o?[0-7]+)?", written) or int(written, 8) > high:
+        raise ValueError(f"invalid value {written[:64]!r}: expected an octal number with a leading 0, such as 0027")
+    return int(written, 8)
 
 
 def _device_entry(setting: Setting, node: Node) -> tuple[str, int]:

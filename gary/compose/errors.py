@@ -38,6 +38,7 @@ class Place:
 
     ``directory`` is the base for relative paths written here. Empty means the application's directory.
     ``redactor`` knows the values from environment files that a message about this position must not show.
+    ``interpolated`` is the value at this position, if variables have changed it and an error may show it.
     """
 
     file: str
@@ -46,6 +47,7 @@ class Place:
     key: str
     directory: str = ""
     redactor: Redactor = field(default_factory=Redactor, compare=False, repr=False)
+    interpolated: str | None = field(default=None, compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -165,7 +167,7 @@ class Problems:
         key, because they would only be consequences of this error.
         """
         if (place.file, place.key) not in self._suppressed or suppress_follow_ups:
-            self.errors.append(problem(place, reason, hint, kind))
+            self.errors.append(problem(place, _with_value(place, reason), hint, kind))
         if suppress_follow_ups:
             parent = place.key.rpartition(".")[0]
             self._suppressed |= {(place.file, place.key), (place.file, parent if parent.endswith("]") else place.key)}
@@ -176,7 +178,7 @@ class Problems:
     def add_conflict(self, place: Place, reason: str, hint: str = "") -> None:
         """Record a conflict between values. Conflicts are reported only if there are no other errors."""
         if len(self.conflicts) < _ERRORS_MAX:
-            self.conflicts.append(problem(place, reason, hint))
+            self.conflicts.append(problem(place, _with_value(place, reason), hint))
 
     def note(self, wrong: InvalidValue) -> None:
         """Record the error or conflict that a value parser raised."""
@@ -209,6 +211,13 @@ class Problems:
         """Raise ``ComposeErrors`` if any error or conflict was recorded."""
         if self.errors or self.conflicts:
             raise ComposeErrors(self.errors or self.conflicts)
+
+
+def _with_value(place: Place, reason: str) -> str:
+    """The file shows only the variables, so an error adds what they became."""
+    if place.interpolated is None or (value := repr(place.interpolated[:64])) in reason:
+        return reason
+    return f"{reason} (the value is {value})"
 
 
 def problem(place: Place, reason: str, hint: str = "", kind: ErrorKind = ErrorKind.OTHER) -> ComposeError:

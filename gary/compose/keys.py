@@ -77,6 +77,9 @@ def _passed_on(section: str) -> dict[str, Rule]:
 
 TOP: Final = ""
 SERVICE: Final = "services.*"
+JOB: Final = "jobs.*"
+TRIGGERS: Final = "jobs.*.triggers"
+SCHEDULE: Final = "jobs.*.triggers.schedule[]"
 BUILD: Final = "services.*.build"
 DEPLOY: Final = "services.*.deploy"
 RESOURCES: Final = "services.*.deploy.resources"
@@ -124,8 +127,11 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "the name of the file's directory, as in Compose."
         ),
         "services": Supported(
-            "At least one service is required. Names may contain letters, digits, `_`, `-` and `.`. Gary's commands "
-            "use them in lower case, with `-` in place of `.`. The name `witness` is reserved."
+            "At least one service or job is required. Names may contain letters, digits, `_`, `-` and `.`. Gary's "
+            "commands use them in lower case, with `-` in place of `.`. The name `witness` is reserved."
+        ),
+        "jobs": Supported(
+            "Containers that run on a schedule or with `gary run`. They share their names with services."
         ),
         "version": Supported("Obsolete and ignored, with a warning, as in Compose."),
         "volumes": Supported("Named volumes. Each is stored on the node that runs the container."),
@@ -187,7 +193,8 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
     BACKUP: {
         "repository": Supported(
             "Required. A restic repository: an absolute path, `s3:[https://]HOST[:PORT]/BUCKET[/PATH]`, "
-            "`sftp:USER@HOST:PATH` or `sftp://USER@HOST[:PORT]/PATH`."
+            "`s3://HOST/BUCKET[/PATH]`, `sftp:USER@HOST:PATH` or `sftp://USER@HOST[:PORT]/PATH`. `USER` may have an "
+            "`@`."
         ),
         "secret": Supported(
             "Required. The name of a top-level secret with `RESTIC_PASSWORD=...` and the backend's credentials."
@@ -424,7 +431,7 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         ),
         "pre_start": Supported(
             "Containers that must succeed, one after another, before the service starts. Each becomes a "
-            "[job](../operating/jobs.md) named `SERVICE-pre-start-N`, with the service's variables, networks, secrets, "
+            "[job](../operating/jobs.md) named `SERVICE-pre-start-N`, with the service's container settings, "
             "named volumes and bind mounts. The hooks run again whenever a command replaces the service's containers, "
             "or starts the stopped service. If the service has data, its old version stops first. The service cannot "
             "list anonymous volumes."
@@ -452,6 +459,26 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "declares are not included. As in Compose, it implies `depends_on`."
         ),
         **_passed_on(""),
+    },
+    JOB: {
+        "triggers": Supported(
+            "Required. A job also takes the keys of a [service](#services), except for `deploy`, `restart`, `scale`, "
+            "`container_name`, `links`, `external_links`, `attach`, `develop`, `provider` and the hooks. It can "
+            "depend only on services."
+        ),
+    },
+    TRIGGERS: {
+        "manual": Supported("`false`: `gary run` refuses the job."),
+        "schedule": Supported(
+            "A list with one entry: five cron fields, or the long syntax. The job becomes a "
+            "[scheduled job](../operating/jobs.md#run-a-job-on-a-schedule)."
+        ),
+    },
+    SCHEDULE: {
+        "cron": Supported(""),
+        "timezone": Supported("Default: `UTC`, with a warning, because the hosts may have different zones."),
+        "concurrency": Supported("Only `forbid` is supported: a time is skipped while the last run has not ended."),
+        "missed_fires": Supported("Only `one` is supported: a missed run begins up to an hour late."),
     },
     BUILD: {
         "context": Supported("A directory or the URL of a Git repository. Default: the Compose file's directory."),
@@ -489,12 +516,23 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "environment": Supported(""),
     },
     PRE_START: {
-        "image": Supported("Default: the service's image."),
-        **dict.fromkeys(("command", "user", "working_dir"), Supported("Default: that of the image.")),
-        "privileged": Supported(""),
+        "image": Supported(
+            "Default: the service's image. A hook also takes the other keys that describe a [service](#services)'s "
+            "container, such as `volumes`, `cap_add` or `networks`. They are merged over the service's. It does not "
+            "inherit `labels`, `hostname`, `domainname`, `mac_address`, `tmpfs` or network aliases and addresses."
+        ),
+        "command": Supported("Default: that of the image."),
+        **dict.fromkeys(
+            ("user", "working_dir", "entrypoint"),
+            Supported(
+                "Required if the service sets it, because Compose 5.5 would use the image's value, and 5.8 the "
+                "service's. `!reset null` chooses the image's."
+            ),
+        ),
         "environment": Supported("Added to the service's variables."),
         "per_replica": Supported(
-            "Only `false` is supported, as in Compose. A global service's hook runs on each node."
+            "Only `false` is supported: Gary runs a hook once for all replicas. A global service's hook runs on each "
+            "node."
         ),
     },
     BLKIO: _passed_on("blkio_config"),
@@ -590,6 +628,10 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "those that it could reach through disposable files, the host's ports or its namespaces. With "
             "`host-gateway`, it also need not [stay on its host](placement.md#programs-on-the-host). Default: "
             "`true`."
+        ),
+        "check_ranges": Supported(
+            "`false`: an IP range in the service's settings that [looks like Docker's](../operating/networks.md"
+            "#settings-that-name-dockers-range) is not meant for containers. Default: `true`."
         ),
         "share_data": Supported(
             "`true`: all replicas use the same volumes and directories, so they run on one node. `false`: each has "
@@ -794,13 +836,33 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
     },
 }
 
+ONLY_FOR_SERVICES: Final = frozenset(
+    {
+        *("deploy", "develop", "restart", "scale", "attach", "container_name", "provider", "links", "external_links"),
+        *("pre_start", "post_start", "pre_stop"),
+    }
+)
+CONTAINER: Final = frozenset(KEYS[SERVICE]).difference(
+    ONLY_FOR_SERVICES,
+    ("build", "depends_on", "healthcheck", "ports", "expose", "stdin_open", "tty", "profiles", "extends", "x-gary"),
+)
+"""The keys of a service that the specification lists for any container, and so also for a ``pre_start`` hook."""
+
+
+def rules_in(scope: str) -> Mapping[str, Rule]:
+    """Return the rules of ``scope``, with those that it shares with a service."""
+    if scope not in (JOB, PRE_START):
+        return KEYS[scope]
+    shared = CONTAINER if scope == PRE_START else KEYS[SERVICE].keys() - ONLY_FOR_SERVICES
+    return {key: rule for key, rule in KEYS[SERVICE].items() if key in shared} | dict(KEYS[scope])
+
 
 def supported_entries(table: Table, scope: str, problems: Problems) -> dict[str, Entry]:
     """Return the entries of ``table`` that Gary supports in ``scope``.
 
     Rejected and unknown keys are recorded as errors. Extension keys (``x-``) are skipped.
     """
-    rules = KEYS[scope]
+    rules = rules_in(scope)
     kept = {}
     for key, entry in table.entries.items():
         rule = rules.get(key)

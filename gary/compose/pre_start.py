@@ -7,28 +7,36 @@ from dataclasses import replace
 from typing import Final
 
 from gary.compose import keys, values
-from gary.compose.errors import InvalidValue, Place, Problems
-from gary.compose.merge import merged_tables
+from gary.compose.errors import InvalidValue, Place, Problems, WarnAt
+from gary.compose.merge import cleared, merged_tables
 from gary.compose.readers import is_null, parsed, read_list, table
 from gary.compose.tree import Entry, Items, Node, Table, Text, entries_under, extent, under, with_value
 from gary.spec.hooks import hook_name, owner_of
 
+_VERSION_DEPENDENT: Final = ("user", "working_dir", "entrypoint")
+"""A hook inherits these from its service since Compose 5.8. Before that, it had those of its image."""
+_IDENTITY: Final = ("labels", "label_file", "hostname", "domainname", "mac_address")
+"""A hook that had these would get the service's traffic, or clash with its old container."""
+_OF_IMAGE: Final = ("image", "platform", "pull_policy", "pull_refresh_after")
 _OF_SERVICE: Final = (
-    "environment",
-    "env_file",
-    "volumes_from",
-    "secrets",
-    "configs",
-    "network_mode",
+    *sorted(keys.CONTAINER.difference(_VERSION_DEPENDENT, _IDENTITY, _OF_IMAGE, ("command", "tmpfs"))),
     "depends_on",
 )
-_OF_IMAGE: Final = ("image", "platform", "pull_policy")
-_OF_DATA: Final = ("runtime", "replicate", "partition", "group", "include_data", "exclude_data", "colocate")
+_OF_DATA: Final = (
+    "runtime",
+    "replicate",
+    "partition",
+    "group",
+    "include_data",
+    "exclude_data",
+    "colocate",
+    "check_ranges",
+)
 """The keys of ``x-gary`` on which services that share their data must agree."""
 
 
 def with_pre_start_jobs(
-    tree: Table, left_out: Collection[str], default_image: Callable[[str], str], problems: Problems
+    tree: Table, left_out: Collection[str], default_image: Callable[[str], str], problems: Problems, warn: WarnAt
 ) -> tuple[Table, dict[str, str]]:
     """Return ``tree`` with a service for each hook, and a map from each new service to the one that has the hook.
 
@@ -50,7 +58,7 @@ def with_pre_start_jobs(
         for number, hook in enumerate(problems.read(lambda node: read_list(node, problems, table), listed, ()), 1):
             if (job_name := hook_name(name, number)) in services:
                 raise InvalidValue(hook.place, f"this hook becomes the job {job_name}", "Rename the other service")
-            job = _after(previous, _job(service, hook, default_image(name), problems))
+            job = _after(previous, _job(service, hook, default_image(name), problems, warn))
             size, characters = extent(job)
             problems.count(hook.place, values=size, characters=characters)
             services[job_name], owners[job_name], previous = Entry(hook.place, job), name, job_name
@@ -71,11 +79,16 @@ def _after(job_name: str, service: Table) -> Table:
     return merged_tables(service, waiting, keys.SERVICE) if job_name else service
 
 
-def _job(service: Table, hook: Table, built_image: str, problems: Problems) -> Table:
-    """Like Compose, give the hook the service's variables, mounts and networks, but not its user or entrypoint."""
+def _job(service: Table, hook: Table, built_image: str, problems: Problems, warn: WarnAt) -> Table:
+    """Merge the hook's keys over those that it inherits from the service."""
     own, place = keys.supported_entries(hook, keys.PRE_START, problems), hook.place
     if (each := own.pop("per_replica", None)) and problems.read(parsed(values.flag), each.value, False):
-        problems.add(each.place, "a hook cannot run for each replica, as in Compose", "Remove per_replica")
+        reason = "per_replica is not supported: Gary runs a hook once for all replicas"
+        problems.add(each.place, reason, "Remove it, or run the command in the service's entrypoint")
+    for key in _VERSION_DEPENDENT:
+        if key in service.entries and key not in own and key not in hook.clears:
+            reason = f"Compose 5.8 gives a hook the {key} of its service, but 5.5 that of its image"
+            problems.add(place, reason, f"Set {key} in the hook; for the image's, write '{key}: !reset null'")
     inherited = _only(service, _OF_SERVICE) | {"x-gary": _table(place, _only(under(service, "x-gary"), _OF_DATA))}
     inherited["volumes"] = Items(place, tuple(each for each in _volumes(service) if not _is_anonymous(each)))
     if "image" not in own:
@@ -89,7 +102,8 @@ def _job(service: Table, hook: Table, built_image: str, problems: Problems) -> T
     mode = under(service, "deploy", "mode")
     is_global = isinstance(mode, Text) and mode.text.startswith("global")
     inherited["deploy"] = _table(place, {**deploy, "mode": Text(place, "global")} if is_global else deploy)
-    return merged_tables(_table(place, inherited), Table(place, own), keys.SERVICE)
+    base = cleared(_table(place, inherited), hook, warn, keys.SERVICE)
+    return merged_tables(base, Table(place, own), keys.SERVICE)
 
 
 def _volumes(service: Table) -> tuple[Node, ...]:

@@ -73,7 +73,8 @@ class ServiceContext:
     """The parts of a Compose file that are needed to parse one of its services.
 
     These are the file's directory, its variables, its declared volumes, networks and secrets, and the mount sources in
-    ``x-gary.same_everywhere``. ``services`` holds the unparsed YAML of all services.
+    ``x-gary.same_everywhere``. ``services`` holds the unparsed YAML of all services. ``container_variables`` are the
+    defaults for each container's environment.
     """
 
     directory: Path
@@ -85,6 +86,7 @@ class ServiceContext:
     warn: Callable[[Place, str], None]
     services: Entries
     declarations: Declarations
+    container_variables: Mapping[str, str]
 
 
 def read_service(name: str, entry: Entry, service_context: ServiceContext) -> Service:
@@ -103,12 +105,13 @@ def read_service(name: str, entry: Entry, service_context: ServiceContext) -> Se
     resources = _section(deploy, "resources", keys.RESOURCES, problems)
     reservations = _section(resources, "reservations", keys.RESERVATIONS, problems)
     mounts = _mounts(entries, service_context)
+    is_process = "runtime" in gary and _is_text(gary["runtime"].value, RuntimeName.PROCESS)
     service = Service(
         name=name,
         **_simple(entries, _SIMPLE, problems),
         **_simple(gary, _X_GARY_FIELDS, problems),
         **schedule_fields(gary, problems),
-        environment=_environment(entries, service_context),
+        environment=_environment(entries, service_context, {} if is_process else service_context.container_variables),
         labels=_labels(entries, service_context),
         settings=read_settings(entries, problems),
         post_start=_list(entries, "post_start", partial(_hook, service_context=service_context), problems),
@@ -199,7 +202,7 @@ def _hook(node: Node, service_context: ServiceContext) -> Hook:
         raise InvalidValue(node.place, "the hook has no command")
     readers = {**_SIMPLE, "privileged": ("privileged", parsed(values.flag))}
     return Hook(
-        **_simple(entries, readers, service_context.problems), environment=_environment(entries, service_context)
+        **_simple(entries, readers, service_context.problems), environment=_environment(entries, service_context, {})
     )
 
 
@@ -283,7 +286,9 @@ def _integer(low: int, high: int) -> Reader:
 # Variables and labels
 
 
-def _environment(entries: Entries, service_context: ServiceContext) -> tuple[tuple[str, str], ...]:
+def _environment(
+    entries: Entries, service_context: ServiceContext, defaults: Mapping[str, str]
+) -> tuple[tuple[str, str], ...]:
     written: dict[str, str | None] = {}
     for name, value, place in (
         pairs(entries["environment"].value, service_context.problems) if "environment" in entries else ()
@@ -308,7 +313,7 @@ def _environment(entries: Entries, service_context: ServiceContext) -> tuple[tup
         node, inside = entries["env_file"].value, replace(service_context, lookup=lookup)
         for item in one_or_more(node):
             read.update(service_context.problems.read(lambda file: _env_file(file, inside, read), item, {}))
-    return tuple(sorted((name, value) for name, value in {**read, **written}.items() if value is not None))
+    return tuple(sorted((name, value) for name, value in {**defaults, **read, **written}.items() if value is not None))
 
 
 def _env_file(node: Node, service_context: ServiceContext, earlier: Mapping[str, str]) -> dict[str, str]:

@@ -29,6 +29,8 @@ _MERGE_TAGS: Final = (_RESET, "!override")
 _TAG_HINT: Final = "Quote a string that begins with !, or remove the tag"
 _NULLS: Final = frozenset({"", "~", "null", "Null", "NULL"})
 _PWD: Final = re.compile(r"\$\{?PWD\b")
+_CONFIDENTIAL_KEY: Final = re.compile(r"^(?:secrets|configs)\.|\.(?:environment|args|repository)\b")
+"""The keys whose values often are or contain a password."""
 _LOADER: Final[Any] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
 
@@ -269,10 +271,12 @@ class _Resolver:
             self.problems.add(
                 place, error.reason if is_quotable else error.without_text, kind=error.kind, suppress_follow_ups=True
             )
-            value = ""
+            return Text(place, "")
         self.problems.count(place, characters=max(len(text), len(value)))
         if from_files:
             place.redactor.add_use(place.key, text, value, from_files)
+        elif value != text.replace("$$", "$") and not _CONFIDENTIAL_KEY.search(place.key):
+            place = replace(place, interpolated=value)
         is_from_pwd = bool(_PWD.match(text) and self.lookup("PWD"))
         return Text(place, value, is_bare=raw.plain and value == text, is_from_pwd=is_from_pwd)
 

@@ -242,6 +242,7 @@ _TITLES: Final[Mapping[str, str]] = {
     "rollback": "rollback config",
     "rollback_parallelism": "rollback parallelism",
     "is_job": "job",
+    "is_only_scheduled": "runs only on its schedule",
     "spread": "spread over",
     "device_requests": "requested devices",
     "device_cgroup_rules": "device cgroup rules",

@@ -20,6 +20,7 @@ class Kind(Enum):
     FLAG = auto()
     WORD = auto()
     NUMBER = auto()
+    OCTAL = auto()
     BYTES = auto()
     MICROSECONDS = auto()
     MAP = auto()
@@ -68,5 +69,6 @@ SETTINGS: Final[Mapping[str, Setting]] = {
     "oom_kill_disable": Setting("OomKillDisable", Kind.FLAG),
     "oom_score_adj": Setting("OomScoreAdj", Kind.NUMBER, low=-1000, high=1000),
     "storage_opt": Setting("StorageOpt", Kind.MAP, note="The engine's storage driver must support these options."),
+    "umask": Setting("Umask", Kind.OCTAL, high=0o777, api=(1, 56), note="Such as `0027`. Needs Docker 29.8 or later."),
 }
 """The settings by their Compose keys."""

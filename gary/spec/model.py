@@ -409,6 +409,7 @@ class Service(Derivable):
     - ``is_heal_explicit``: the file says ``partition: heal`` for a service that has at most anonymous volumes.
     - ``is_at_most_once``: the file says ``partition: hold`` for this scheduled job, so none of its runs is repeated. A
       job with data gets ``hold`` by default too, but must not lose a run to a reboot or a backup.
+    - ``is_only_scheduled``: ``gary run`` refuses it, because it is a job with ``manual: false``.
     - ``colocate``: False removes the service's optional ties.
     - ``local_sites``: the sites, and a socket proxy, that this reverse proxy finds through the engine of its own host.
 
@@ -531,6 +532,7 @@ class Service(Derivable):
     data_defaults: DataDefaults | None = None
     hostnames: tuple[tuple[str, str], ...] = ()
     is_done: bool = False
+    is_only_scheduled: bool = False
 
     @property
     def may_configure_network(self) -> bool:

@@ -23,9 +23,11 @@ SSH_HOSTS: Final = "SSH_KNOWN_HOSTS"
 CERTIFICATE: Final = "CA_CERTIFICATE"
 
 _HOST: Final = r"(?:[A-Za-z0-9](?:[A-Za-z0-9._-]{0,251}[A-Za-z0-9])?|\[[0-9A-Fa-f:.]{2,45}\])"
-_USER: Final = r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,63}"
+_NAME: Final = r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,63}"
+_USER: Final = rf"{_NAME}(?:@{_NAME})?"
+"""A user may have a domain. As in restic, the host follows the last ``@``."""
 _PATH: Final = r"[A-Za-z0-9_./+=,~-]{1,1024}"
-_S3: Final = re.compile(rf"s3:(?:https?://)?{_HOST}(?::[0-9]{{1,5}})?/[A-Za-z0-9]{_PATH}")
+_S3: Final = re.compile(rf"s3:(?:https?://|//)?{_HOST}(?::[0-9]{{1,5}})?/[A-Za-z0-9]{_PATH}")
 _SFTP: Final = (
     re.compile(rf"sftp://(?P<user>{_USER})@(?P<host>{_HOST})(?::(?P<port>[0-9]{{1,5}}))?/{_PATH}"),
     re.compile(rf"sftp:(?P<user>{_USER})@(?P<host>(?!\[){_HOST})(?P<port>):{_PATH}"),

@@ -12,7 +12,7 @@ from gary.cli.application_names import is_application
 from gary.config import DEFAULT_NETWORK_PORT, DEFAULT_PORT
 from gary.core.host.host_policy import Policy
 from gary.model.errors import CommandError, ErrorCode
-from gary.model.versions import is_too_old
+from gary.model.versions import is_too_old, version_numbers
 from gary.text.host_and_port import split_address
 from gary.text.text_files import TextFileError
 from gary.text.toml_files import parse_toml
@@ -82,6 +82,7 @@ class HostFacts:
     - ``new_network_port``: the free one among ``ports`` that takes the place of the default UDP port, or 0.
     - ``settings``: the text of ``/etc/gary/gary.toml``. ``policy`` is what that declines and allows.
     - ``only_votes``: the settings have ``vote_only``.
+    - ``restic``: the version of that program, if it is installed.
     """
 
     name: str
@@ -108,10 +109,16 @@ class HostFacts:
     settings: str = ""
     policy: Policy = field(default_factory=Policy)
     only_votes: bool = False
+    restic: str = ""
 
     @property
     def lacks_socket_access(self) -> bool:
         return self.user != "root" and self.socket_group not in self.groups
+
+    @property
+    def has_old_restic(self) -> bool:
+        """Whether its restic, or else the one that Gary's package installs, is too old for backups."""
+        return version_numbers(self.restic) < (0, 14) if self.restic else self.system == "ubuntu 22.04"
 
     @property
     def python(self) -> str:
@@ -181,6 +188,7 @@ def _host(found: Mapping[str, str], settings: Mapping[str, Any], user: str, ssh_
         groups=frozenset(found["groups"].split()),
         settings=found["settings"].removeprefix("\ufeff"),
         only_votes=only_votes,
+        restic=next(iter(found.get("restic", "").split()[1:]), ""),
         policy=Policy(
             **{key: _listed(settings.get(key, ())) for key in ("declines", "bind_dirs", "allowed_resources")}
         ),

@@ -67,6 +67,8 @@ class HostPlan:
             yield f"install Gary {__version__}"
         elif self.upgrades:
             yield f"upgrade Gary from {host.version} to {__version__}"
+        if (self.installs or self.upgrades) and host.has_old_restic and not (self.becomes_voter or host.only_votes):
+            yield "no backups until you install restic 0.14 or later, because this system's is too old"
         if host.agent is None and (host.has_state or not self.installs):
             yield "start the agent with its existing state"
         if self.joins:

@@ -45,12 +45,12 @@ KEPT: Final = (
     *("update", "update_parallelism", "rollback", "rollback_parallelism", "timeout_s", "share_data"),
     *("aliases", "endpoint_mode", "hostname", "domainname", "extra_hosts", "dns_search", "dns_options", "mac_address"),
     *("restart_mark", "start_clock", "is_unless_stopped", "is_heal_explicit", "colocate", "local_sites", "hostnames"),
-    *("is_done", "stopped"),
+    *("is_done", "stopped", "is_only_scheduled"),
     "docker_socket",  # It only lists the containers in the service's own networks.
 )
 """The fields of a service that stay as they are. ``_obstacle`` rules out the values that give access to the host."""
 _PLACEMENT: Final = ("mode", "constraints", "spread", "replicas_per_node_max")
-_KEPT_SETTINGS: Final = ("cpu_period", "cpu_quota", "mem_swappiness", "memswap_limit")
+_KEPT_SETTINGS: Final = ("cpu_period", "cpu_quota", "mem_swappiness", "memswap_limit", "umask")
 
 
 @dataclass(frozen=True, slots=True)
@@ -180,7 +180,9 @@ def _cut_off(service: Service, mounts: OwnMounts, left_out: Collection[str], cop
         sysctls=tuple(sysctl for sysctl in service.sysctls if "ipv6" not in sysctl[0]),
         # A failover may need this host. So the instance reserves nothing, and is killed first if memory runs out.
         resources=replace(service.resources, reserve_cpus=0.0, reserve_memory_bytes=0),
-        settings=(*(each for each in service.settings if each[0] in _KEPT_SETTINGS), ("oom_score_adj", 1000)),
+        settings=tuple(
+            sorted((*(each for each in service.settings if each[0] in _KEPT_SETTINGS), ("oom_score_adj", 1000)))
+        ),
     )
 
 

@@ -364,5 +364,6 @@ SERVICE = Record(
         "data_defaults": instance_of(DataDefaults, Record({"replicate": _replicate, "partition": one_of(Partition)})),
         "hostnames": pairs(_REPLICA_INDEX, _HOSTNAME),
         "is_done": flag,
+        "is_only_scheduled": flag,
     }
 )

@@ -81,9 +81,16 @@ CONTAINERS = (
     Row(
         "`pre_start`",
         "A hook is a [job](operating/jobs.md). While it runs, the old version of a service without data keeps "
-        "running. A hook does not see the service's `tmpfs` or its image's volumes, and the service cannot list "
-        "anonymous volumes. `gary start` after `docker stop` runs no hook.",
+        "running. As in Compose 5.8, it [inherits](reference/compose.md#pre_start) most of the service's keys. It "
+        "does not see the service's `tmpfs` or its image's volumes, and the service cannot list anonymous volumes. "
+        "`gary start` after `docker stop` runs no hook.",
         "An update needs no downtime, so the new container does not exist yet.",
+    ),
+    Row(
+        "`jobs`",
+        "A schedule without `timezone` is in UTC, and a missed run begins [at most an hour "
+        "late](reference/jobs.md#scheduled-jobs).",
+        "The hosts may have different zones.",
     ),
     Row(
         "`post_start`, `pre_stop`",

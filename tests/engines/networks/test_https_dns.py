@@ -91,14 +91,14 @@ def test_a_wildcard_serves_only_unused_names_and_the_record_follows_the_proxy(ho
         (claim := tmp_path / "claim.yaml").write_text(from_guide(r"```yaml\n(# claim.yaml\n.*?)```"))
         options = ["--address", EDGE, "--claim", str(claim), "--dns", from_guide(r"\$ gary https --dns (\w+)")]
         set_secret(first, "tsig_key", keys["shop"])
-        assert "gary secret set acme_rfc2136 < FILE" in first.agent.run("https", *options).talk
+        assert "gary secret set acme_dnsupdate < FILE" in first.agent.run("https", *options).talk
         settings = from_guide(r"\$ cat acme.env\n(.*?)\$").replace("=SECRET", f"={secret}")
-        set_secret(first, "acme_rfc2136", f"{settings}RFC2136_SEQUENCE_INTERVAL=2")  # The default is a minute.
+        set_secret(first, "acme_dnsupdate", f"{settings}DNSUPDATE_SEQUENCE_INTERVAL=2")  # The default is a minute.
         done = first.agent.run("https", *options)
         print(done.output, done.talk)
         assert (done.exit_code, f"CNAME {EDGE}." in done.output) == (0, True)
         forgetful = first.agent.run("https", *options[:4])
-        assert "--dns rfc2136; to change it, add --yes" in " ".join(forgetful.talk.split())
+        assert "--dns dnsupdate; to change it, add --yes" in " ".join(forgetful.talk.split())
 
         hosts.deploy(first, site("a", "a.example.com"))  # Its rule is as long as the wildcard's.
         wait_for(a="a")

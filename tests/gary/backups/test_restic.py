@@ -259,7 +259,7 @@ async def test_sftp_uses_only_the_key_and_the_known_hosts_of_the_secret(
         def trusting(name: str) -> Access:
             known = f"[127.0.0.1]:{port} {(tmp_path / f'{name}.pub').read_text()}"
             secret = f'{SECRET}SSH_PRIVATE_KEY="{(tmp_path / "user").read_text()}"\nSSH_KNOWN_HOSTS={known}'
-            return replace(access(f"sftp://tester@127.0.0.1:{port}/shop", secret), job=name)
+            return replace(access(f"sftp://tester@corp.example@127.0.0.1:{port}/shop", secret), job=name)
 
         for _ in range(10):  # restic passes on the message of ssh only if it wins a race.
             assert "Host key verification failed" in await here.refusal(ListSnapshots(trusting("user"), True))

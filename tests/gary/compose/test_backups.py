@@ -128,6 +128,7 @@ def test_a_secret_has_literal_values_and_only_those_of_its_backend_are_used() ->
     assert repository("sftp:me@host:backups", secret).variables == expected
     assert ssh_destination("sftp:me@host:backups") == ("me", "host", 22)
     assert ssh_destination("sftp://me@[::1]:2222//srv") == ("me", "::1", 2222)
+    assert ssh_destination("sftp:me@corp.example@host:backups") == ("me@corp.example", "host", 22)
 
 
 @pytest.mark.parametrize(

@@ -150,3 +150,17 @@ def test_raw_variables_and_labels_come_from_files(tmp_path: Path) -> None:
     service = spec_of(keys, directory=tmp_path).services[0]
     assert dict(service.environment) == {"A": '"$b" # c', "SET": "set"}
     assert dict(service.labels) == {"org.example.team": "blue", "tier": "2"}
+
+
+def test_a_umask_is_octal_and_zero_is_a_value():
+    found = [spec_of(f"umask: {written}").services[0].settings for written in ("0027", "0o27", "0", "null")]
+    assert found == [(("umask", 0o27),), (("umask", 0o27),), (("umask", 0),), ()]
+    with pytest.raises(ComposeErrors, match="with a leading 0"):
+        spec_of("umask: 27")
+
+
+@pytest.mark.parametrize(("written", "value"), [("${SET}/x", "'set/x'"), ("${UNSET}", "''")])
+def test_an_error_shows_what_the_variables_became(written, value):
+    with pytest.raises(ComposeErrors) as raised:
+        spec_of(f"healthcheck: '{written}'")
+    assert f"(the value is {value})" in str(raised.value)

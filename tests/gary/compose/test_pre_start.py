@@ -27,8 +27,8 @@ services:
     depends_on: [db]
     x-gary: {replicate: false}
     pre_start:
-      - {command: migrate --all, environment: [B=hook]}
-      - {image: busybox, user: root, per_replica: false}
+      - {command: migrate --all, environment: [B=hook], user: !reset null, entrypoint: !reset null}
+      - {image: busybox, user: root, entrypoint: !reset null, per_replica: false}
 volumes: {data: }
 networks: {back: }
 x-gary: {replicate: true}
@@ -97,7 +97,7 @@ def test_compose_accepts_the_same_file(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("services", "message"),
     [
-        ("a: {image: x, pre_start: [per_replica: true]}", "cannot run for each replica"),
+        ("a: {image: x, pre_start: [per_replica: true]}", "per_replica is not supported"),
         ("a: {image: x, pre_start: [ports: [80]]}", "unknown key"),
         ("a: {image: x, pre_start: [go]}", "mapping"),
         ("a: {image: x, pre_start: [{}]}, a-pre-start-1: {image: x}", "becomes the job a-pre-start-1"),
@@ -109,3 +109,19 @@ def test_an_invalid_hook_gives_one_error(services: str, message: str) -> None:
     with pytest.raises(ComposeErrors, match=message) as raised:
         services_of(f"services: {{{services}}}")
     assert len(raised.value.errors) == 1
+
+
+def test_a_hook_merges_container_keys_over_those_of_its_service() -> None:
+    hook = "{cap_add: [CHOWN], dns: !reset null, volumes: ['/a:/a'], mem_limit: 64m}"
+    keys = (
+        "cap_add: [KILL], dns: 1.1.1.1, volumes: ['/a:/a:ro'], extra_hosts: [a=1.2.3.4], labels: [traefik.enable=true]"
+    )
+    job = services_of(f"services:\n web: {{image: x, {keys}, pre_start: [{hook}]}}")["web-pre-start-1"]
+    assert (job.cap_add, job.dns, job.extra_hosts, job.labels) == (("CHOWN", "KILL"), (), ("a:1.2.3.4",), ())
+    assert (job.mounts[0].read_only, job.resources.limit_memory_bytes) == (False, 64 << 20)
+
+
+@pytest.mark.parametrize("key", ["user", "working_dir", "entrypoint"])
+def test_a_hook_must_choose_what_versions_of_compose_disagree_on(key: str) -> None:
+    with pytest.raises(ComposeErrors, match=f"Set {key} in the hook"):
+        services_of(f"services:\n web: {{image: x, {key}: /a, pre_start: [{{command: a}}]}}")

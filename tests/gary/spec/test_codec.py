@@ -168,6 +168,7 @@ EVERY_FIELD = replace(
     is_unless_stopped=True,
     is_heal_explicit=True,
     is_at_most_once=True,
+    is_only_scheduled=True,
     colocate=False,
     local_sites=("web",),
     data_defaults=DataDefaults(Replicate(), Partition.HOLD),

@@ -34,7 +34,7 @@ FIELD_ROLES: Final[Mapping[type, Mapping[str, Role]]] = {
         healthcheck healthcheck_defaults restart stop_grace_period_s stop_signal depends_on replaced_with
         mode replicas constraints spread replicas_per_node_max update update_parallelism rollback rollback_parallelism
         is_job schedule timezone timeout_s is_at_most_once is_done stopped restart_mark start_clock is_unless_stopped
-        is_heal_explicit colocate local_sites data_defaults hostnames is_isolated
+        is_heal_explicit colocate local_sites data_defaults hostnames is_isolated is_only_scheduled
         network_mode network_of networks aliases links addresses endpoint_mode ports expose ingress entries hostname
         domainname extra_hosts dns dns_search dns_options mac_address routing_labels
         partition replicate group share_data same_everywhere include_data exclude_data is_confined approved_volumes""",
@@ -71,7 +71,7 @@ SETTING_ROLES: Final = _roles(
     """blkio_config.weight blkio_config.weight_device blkio_config.device_read_bps blkio_config.device_read_iops
     blkio_config.device_write_bps blkio_config.device_write_iops cpu_count cpu_percent cpu_period cpu_quota
     cpu_rt_period cpu_rt_runtime cpu_shares cpuset isolation mem_swappiness memswap_limit oom_kill_disable
-    oom_score_adj storage_opt""",
+    oom_score_adj storage_opt umask""",
     admin="annotations cgroup_parent",
 )
 """The same for the keys of ``Service.settings``."""

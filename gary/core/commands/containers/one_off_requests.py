@@ -62,6 +62,9 @@ async def read_request(here: CommandedNode, command: Command, deployment: Deploy
         raise CommandError(ErrorCode.CONFLICT, message, f"upgrade Gary on {here.settings.name}")
     if service.runtime is RuntimeName.PROCESS or not service.image:
         raise CommandError(ErrorCode.CONFLICT, f"cannot run {name}: it is a plain process, not a container")
+    if service.is_only_scheduled:
+        message, hint = f"cannot run {name}: its triggers have 'manual: false'", "remove that key, and deploy again"
+        raise CommandError(ErrorCode.REFUSED, message, hint)
     slot = ""
     if command.arguments.get("index") is not None:
         slot = find_slot(state, view, here.cluster.display_name, name, command["index"])

@@ -286,3 +286,16 @@ def test_only_a_node_with_the_hosts_name_that_no_agent_reaches_is_replaced():
     assert predecessors(new, [new, member, running("d", peers=["old"])]) == []
     for itself in (replace(new, has_state=True), running("a", agent=Agent("old", "one", "10.0.0.1"))):
         assert predecessors(itself, [itself, member]) == []
+
+
+@pytest.mark.parametrize(
+    ("system", "restic", "is_told"),
+    [
+        ("ubuntu 22.04", "", True),
+        ("ubuntu 22.04", "restic 0.12.1 compiled with go1.18.1", True),
+        ("ubuntu 22.04", "restic 0.18.0 compiled with go1.24.1", False),
+        ("debian 12", "", False),
+    ],
+)
+def test_the_plan_says_if_restic_is_too_old_for_backups(system, restic, is_told):
+    assert any("restic" in step for step in steps(parsed(system=system, restic=restic))["a"]) == is_told
