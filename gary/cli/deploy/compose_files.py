@@ -11,7 +11,9 @@ from pathlib import Path
 
 from gary.cli.application_names import applications
 from gary.cli.connection.client import Client
+from gary.cli.deploy.client_proxies import proxy_variables
 from gary.cli.exit_codes import BadInput
+from gary.cli.images.early_connection import docker_config_file
 from gary.cli.terminal import print_stderr, print_warnings
 from gary.compose import Application, ComposeError, ComposeErrors, Source, read
 from gary.compose.errors import Problems
@@ -39,6 +41,8 @@ class ComposeSelection:
     name: str | None
     services: Sequence[str] = ()
     """The services that the command is for, if not all. Their profiles are active too."""
+    uses_proxies: bool = True
+    """Whether the containers get the proxies of Docker's client."""
 
     @property
     def named_env_files(self) -> Sequence[Path]:
@@ -70,6 +74,7 @@ class ComposeSelection:
 def read_application(choice: ComposeSelection, agent: Client) -> Application:
     """Read the selected Compose files and return the application. Raises ``BadInput`` with all errors at once."""
     warnings: list[ComposeError] = []
+    proxies = proxy_variables() if choice.uses_proxies else {}
     try:
         sources = [Source(None, _read_stdin()) if path == _STANDARD_INPUT else Source(path) for path in _files(choice)]
         found = read(
@@ -79,6 +84,7 @@ def read_application(choice: ComposeSelection, agent: Client) -> Application:
             env_files=None if choice.reads_dotenv else (),
             profiles=choice.profiles,
             services=choice.services,
+            container_variables=proxies,
             warn=warnings.append,
         )
     except ComposeErrors as invalid:
@@ -89,6 +95,8 @@ def read_application(choice: ComposeSelection, agent: Client) -> Application:
         message = f"{', '.join(names)} {'have' if names[1:] else 'has'} {count} error{'s' if count > 1 else ''}"
         raise BadInput(f"{message}; nothing was deployed", tuple(map(str, invalid.as_told))) from invalid
     print_warnings(warnings)
+    if proxies:
+        print_stderr(f"note: as under Compose, the containers get the proxies in {docker_config_file()}")
     if not choice.name and found.own_name != found.spec.name:
         _check_name_from_variable(found, agent)
     return found

@@ -1,7 +1,8 @@
-"""Warns at the end of ``gary deploy`` about hosts that lack what replication needs, such as loop devices."""
+"""Finds the hosts that lack what replication needs, such as loop devices."""
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
 from gary.core.commands.command import Command
@@ -28,8 +29,18 @@ _PROBLEMS_MAX, _PROBLEM_LENGTH_MAX = 8, 200
 
 async def host_warnings(here: CommandedNode, spec: Spec, id: DeploymentId) -> list[str]:
     """Return a warning for each problem of a host that may get the data of ``spec``, and replies in time."""
+    return _described(here, await ask_each(here, _candidates(here, spec, id), ops.CHECK_REPLICATION, {}, WAIT_S))
+
+
+async def lack_of_replication(here: CommandedNode, spec: Spec) -> list[str]:
+    """Like ``host_warnings``, but only if all of those hosts have a problem."""
+    candidates = _candidates(here, spec, here.enrolment.id_of(spec.name))
+    replies = await ask_each(here, candidates, ops.CHECK_REPLICATION, {}, WAIT_S)
+    return _described(here, replies) if all(map(_problems, replies.values())) else []
+
+
+def _described(here: CommandedNode, replies: Mapping[NodeId, CheckReplicationReply | CommandError]) -> list[str]:
     hosts: dict[str, list[str]] = {}
-    replies = await ask_each(here, _candidates(here, spec, id), ops.CHECK_REPLICATION, {}, WAIT_S)
     for node in sorted(replies, key=here.cluster.display_name):
         for problem in _problems(replies[node]):
             hosts.setdefault(problem, []).append(here.cluster.display_name(node))

@@ -19,6 +19,7 @@ from gary.core.commands.deploy.given_spec import check_isolation, check_shared_u
 from gary.core.commands.deploy.global_limit import check_global_limit
 from gary.core.commands.deploy.needs_check import check_needs
 from gary.core.commands.deploy.restored_specs import check_backup_secret
+from gary.core.commands.deploy.start_check import check_start
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
@@ -168,6 +169,12 @@ async def _hosts(change: _Change, spec: Spec) -> None:
         change.notes.extend(await check_needs(here, change.state, spec, is_dry_run=change.has_flag("dry_run")))
 
 
+async def _start(change: _Change, spec: Spec) -> None:
+    """A rollback and a restore are not refused, because their specs cannot be edited."""
+    if change.command is not None and change.command.operation is ops.DEPLOY and change.is_edit():
+        await check_start(change.here, change.state, spec, must_fit=change.has_flag("must_fit"))
+
+
 async def _databases_in_containers(change: _Change, spec: Spec) -> None:
     """A restore and a restart call ``check_containers_stay`` themselves."""
     if change.state.spec and change.is_edit(ops.SCALE) and not change.has_flag("new_data"):
@@ -193,6 +200,7 @@ CHECKS: Final = (
     _floating_addresses,
     _backup_secret,
     _hosts,
+    _start,
     _shared_use,
     _databases_in_containers,
     _data,

@@ -56,12 +56,7 @@ def capacity_warnings(spec: Spec, rooms: Sequence[AvailableResources]) -> list[s
     """
     found, rooms = [], [room for room in rooms if not room.only_votes] or rooms
     for service in _replicated(spec):
-        fitting, reasons = 0, set()
-        for count, why in (_limit(service, room) for room in rooms):
-            fitting += count
-            reasons.add(why)
-            if fitting >= service.replicas:
-                break
+        fitting, reasons = fitting_replicas(service, rooms, service.replicas)
         if fitting < service.replicas:
             found.append(
                 f"{service.name}: at most {fitting} of {service.replicas} replicas fit on the available nodes "
@@ -74,6 +69,17 @@ def capacity_warnings(spec: Spec, rooms: Sequence[AvailableResources]) -> list[s
         for warning in _global_service_warnings(checked, rooms)
     ]
     return found
+
+
+def fitting_replicas(service: Service, rooms: Sequence[AvailableResources], wanted: int) -> tuple[int, set[str]]:
+    """Count the replicas that fit into ``rooms`` until ``wanted`` is reached, and return what limits them too."""
+    fitting, reasons = 0, set()
+    for count, why in (_limit(service, room) for room in rooms):
+        fitting += count
+        reasons.add(why)
+        if fitting >= wanted:
+            break
+    return fitting, reasons
 
 
 def _global_service_warnings(service: Service, rooms: Sequence[AvailableResources]) -> list[str]:
