@@ -242,7 +242,7 @@ DATA_RECORDS = {
     *("data_at", "next_turn", "sent_to", "nodes_of", "draft.claim", "draft.release", "draft.cancel_release"),
 }
 """The attributes of ``State`` and ``Draft`` that read or write the records of where data is."""
-PLANNED_HOMES = {"plan.homes", "seeding.homes"}
+PLANNED_HOMES = {"plan.homes"}
 
 
 def _data_records_in(source: str) -> set[str]:

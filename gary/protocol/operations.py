@@ -522,9 +522,6 @@ MEASURE_DATA: Operation[deploy.MeasureDataReply] = Operation(
 MEASURE_LIVE: Operation[drills.MeasureLiveReply] = Operation(
     "measure_live", {_MEMBER: "drills.data.measuring:measure_here"}
 )
-SEARCH_PATHS: Operation[deploy.SearchPathsReply] = Operation(
-    "search_paths", {_NODE: "volumes.mounts.path_search:Searches.answer"}
-)
 _UPLOAD = (Field("path", lines(4096)), Field("imprint", text(128)), Field("files", mapping, None))
 LEFT_EDITS: Operation[uploads.LeftEditsReply] = Operation(
     "left_edits",
@@ -541,16 +538,10 @@ INSPECT_UPLOAD: Operation[uploads.InspectUploadReply] = Operation(
 LIST_UPLOAD: Operation[uploads.ListUploadReply] = Operation(
     "list_upload", {_MEMBER: "volumes.mounts.left_edits:list_upload"}, "", Field("digest", text(128))
 )
-_PROJECT = (*_SALTED[:2], Field("project", text(512)), Field("words", strings))
-SEARCH_PROJECT: Operation[deploy.SearchProjectReply] = Operation(
-    "search_project", {_NODE: "volumes.mounts.project_search:answer"}, "", *_PROJECT
-)
+_PARTS = (Field(name, mapping, None) for name in ("project", "paths", "data", "users"))
+SURVEY: Operation[deploy.SurveyReply] = Operation("survey", {_NODE: "survey:answer"}, "", *_SALTED[:2], *_PARTS)
 LAYER_FILES: Operation[deploy.LayerFilesReply] = Operation(
-    "layer_files", {_NODE: "deploy.left_files:answer"}, "", Field("project", text(512))
-)
-_SOUGHT = (Field("own", text(512)), Field("sought", array), Field("similar", strings), Field("measures", flag, False))
-SEARCH_DATA: Operation[deploy.SearchDataReply] = Operation(
-    "search_data", {_NODE: "deploy.data_choice.host_report:answer"}, "", _SALTED[0], *_SOUGHT
+    "layer_files", {_NODE: "deploy.take_over:answer"}, "", Field("project", text(512))
 )
 SEARCH_DOMAINS: Operation[access.SearchDomainsReply] = Operation(
     "search_domains", {_NODE: "access.shared_grants:answer_search"}, "", *_SALTED[:2], Field("digests", strings)
@@ -558,10 +549,6 @@ SEARCH_DOMAINS: Operation[access.SearchDomainsReply] = Operation(
 _PREVIEWS = (_SALTED[0], Field("creator", text(512)), Field("pattern", text(63)))
 COUNT_PREVIEWS: Operation[access.CountPreviewsReply] = Operation(
     "count_previews", {_NODE: "access.preview_limits:answer_count"}, "", *_PREVIEWS
-)
-_USERS = (*_SALTED[:2], Field("sought", array), Field("targets", strings))
-SEARCH_USERS: Operation[volumes.SearchUsersReply] = Operation(
-    "search_users", {_NODE: "volumes.other_users:answer"}, "", *_USERS
 )
 _NETWORK_NAME = (*_SALTED[:2], Field("name", text(512)), Field("engine", flag, False))
 SEARCH_NETWORK: Operation[networks.SearchNetworkReply] = Operation(

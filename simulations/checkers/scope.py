@@ -26,7 +26,7 @@ from simulations.host import Host
 
 START_SIZE = 4
 _PASSWORD = LOGIN.fields["password"].encode()
-_SEARCH_REPLY_KEY = msgpack.packb("similar")
+_SURVEY_REPLY_KEY = msgpack.packb("similar")
 
 
 class Canaries:
@@ -121,9 +121,10 @@ class Scope(Checker):
         return b" ".join((write.key.encode(), value))
 
     def _names_removed_data(self, host: Host, frame: bytes, word: bytes) -> bool:
-        """Whether ``word`` is a removed application's name, and ``frame`` answers a deploy's search for such data."""
+        """Whether ``word`` is a removed application's name, which ``frame`` has in the part ``data`` of a survey."""
         bodies = (each.body for each in messages(frame) if isinstance(each, Response))
-        if host.agent is None or not any(word in body and _SEARCH_REPLY_KEY in body for body in bodies):
+        replies = (msgpack.unpackb(body) for body in bodies if word in body and _SURVEY_REPLY_KEY in body)
+        if host.agent is None or not any(word not in msgpack.packb({**each, "data": None}) for each in replies):
             return False
         id = host.agent.here.enrolment.id_of(word.decode(errors="replace"))
         return any(removed_instances(each, id) for each in self._disk_log.hosts.get(id, {}).values())

@@ -10,6 +10,7 @@ from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import not_held
 from gary.core.deployments.containers.removal import Removal
 from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.documents.state import State
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import PSEUDONYM_MARK, DeploymentId, NodeId, service_of
 
@@ -61,6 +62,11 @@ def still_to_deploy(here: CommandedNode, name: str, granted: Deployment | None) 
     if granted is not None and held(here, granted.id) is not granted:
         raise not_held()
     return granted or to_deploy(here, name)
+
+
+def state_to_deploy(here: CommandedNode, name: str, granted: Deployment | None) -> State:
+    """Return the state of ``still_to_deploy``, which is empty for a new deployment."""
+    return State() if (deployment := still_to_deploy(here, name, granted)) is None else deployment.state
 
 
 def may_be_held(here: CommandedNode, id: DeploymentId) -> bool:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import random
 from collections import Counter
-from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Protocol
+from collections.abc import Awaitable, Callable, Sequence
+from typing import TYPE_CHECKING, Any, Protocol
 
 from gary.core.access.external_secrets import ExternalSecrets
 from gary.core.access.key_access import KeyAccess
@@ -60,6 +60,10 @@ class LogReader(Protocol):
         """Whether reading should pause because the client cannot keep up."""
 
 
+class Handlers(Protocol):
+    def load(self, name: str) -> Callable[..., Awaitable[dict[str, Any]]]: ...
+
+
 class CommandedNode(Protocol):
     node: NodeId
     boot_epoch: int
@@ -103,6 +107,9 @@ class CommandedNode(Protocol):
     addresses: AddressManager
     backups: BackupManager
     notifications: NotificationManager | None
+
+    @property
+    def commands(self) -> Handlers: ...
 
     @property
     def is_on_hold(self) -> bool:

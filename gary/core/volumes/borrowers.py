@@ -10,7 +10,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 from typing import Final
 
 from gary.core.deployments.deployment import Deployment
@@ -38,6 +38,7 @@ from gary.core.deployments.volumes.claims import VolumeClaim
 from gary.core.deployments.volumes.data_findings import DataFinding
 from gary.core.deployments.volumes.data_places import data_on
 from gary.core.volumes.moves.node_interface import MovingNode
+from gary.core.volumes.path_search import salted_hash
 from gary.model.errors import CommandError
 from gary.model.identity import DeploymentId, NodeId, index_of, rendezvous
 from gary.model.problem_codes import ProblemCode
@@ -216,13 +217,13 @@ class Borrowers:
             here.tasks.start(self._ask(id, data.name, loan, answer))
 
     async def _ask(self, id: DeploymentId, name: str, loan: VolumeClaim, answer: _Answer) -> None:
-        from gary.core.volumes.data_users import ANSWER_WAIT_S, SALT_SIZE_BYTES, question, read_uses
+        from gary.core.volumes.data_users import ANSWER_WAIT_S, SALT_SIZE_BYTES, read_uses, users_question
 
-        here, replies = self._node, []
-        arguments = question(here.random_hex(SALT_SIZE_BYTES), id, [name])
+        here, replies, salt = self._node, [], self._node.random_hex(SALT_SIZE_BYTES)
+        arguments = {"salt": salt, "except": salted_hash(salt, id), "users": asdict(users_question(salt, [name]))}
         for node in self._members_of(loan):
             with suppress(CommandError):  # Without any answer, the recorded location stands (rule 5).
-                replies.append(await here.tasks.call(node, ops.SEARCH_USERS, arguments, ANSWER_WAIT_S))
+                replies.append(await here.tasks.call(node, ops.SURVEY, arguments, ANSWER_WAIT_S))
         uses = (use for use in read_uses(replies, [name])[name] if use.writes and use.covers)
         answer.node = next((use.node for use in uses if lender_name(use.deployment, use.index) == loan.lender), "")
         answer.at_s, answer.is_awaited = here.clock.now, False

@@ -22,8 +22,7 @@ from gary.core.deployments.volumes.data_places import all_copies
 from gary.core.host.resources import AvailableResources
 from gary.core.volumes.path_search import salted_hash, trail
 from gary.model.identity import DeploymentId, NodeId
-from gary.protocol.reading import read
-from gary.spec import SpecError
+from gary.protocol.reading import read_or_none
 
 SALT_SIZE_BYTES = 16
 ANSWER_WAIT_S = 2.0
@@ -58,10 +57,21 @@ class DataUse:
     barred: list[NodeId]
 
 
-def question(salt: str, own: DeploymentId, names: Iterable[str], targets: Iterable[NodeId] = ()) -> dict[str, object]:
-    """Return the arguments of ``search_users``. ``targets``: the nodes to which the data may move."""
-    sought = [list(_hashes(salt, name)) for name in names]
-    return {"salt": salt, "except": salted_hash(salt, own), "sought": sought, "targets": list(targets)}
+@dataclass(frozen=True, slots=True)
+class UsersQuestion:
+    """The part ``users`` of a survey. ``targets``: the nodes to which the data may move."""
+
+    sought: list[list[str]]
+    targets: list[NodeId]
+
+
+@dataclass(frozen=True, slots=True)
+class UsersReport:
+    uses: list[DataUse]
+
+
+def users_question(salt: str, names: Iterable[str], targets: Iterable[NodeId] = ()) -> UsersQuestion:
+    return UsersQuestion([list(_hashes(salt, name)) for name in names], list(targets))
 
 
 def _hashes(salt: str, name: str) -> tuple[str, ...]:
@@ -109,7 +119,5 @@ def read_uses(replies: Iterable[object], names: Sequence[str]) -> dict[str, list
 
 
 def _uses_of(reply: object) -> Sequence[DataUse]:
-    try:
-        return read(list[DataUse], reply.get("uses"))[:USES_MAX] if isinstance(reply, Mapping) else ()
-    except SpecError:
-        return ()
+    report = read_or_none(UsersReport, reply.get("users")) if isinstance(reply, Mapping) else None
+    return () if report is None else report.uses[:USES_MAX]

@@ -222,22 +222,10 @@ class MeasureDataReply(TypedDict):
     size_bytes: int
 
 
-class SearchPathsReply(TypedDict):
-    """Each list has an entry for each path of the request, in the same order."""
-
-    imprints: list[str]
-    lacking: list[bool]
-    former: list[str]
-    used: list[bool]
-    uploaded: list[bool]
-    shared: list[str]
-
-
 class LayerFilesReply(TypedDict):
     """The ``LayerFiles`` of each container, by its ID."""
 
     containers: dict[str, Fields]
 
 
-SearchProjectReply = Fields
-SearchDataReply = Fields
+SurveyReply = Fields

@@ -2,7 +2,6 @@
 
 from typing import Literal, NotRequired, TypedDict, final
 
-from gary.protocol.replies.common import Fields
 from gary.protocol.replies.images import TicketFields
 from gary.protocol.replies.replication import ForSlots, OperationState, Route
 
@@ -160,12 +159,6 @@ class AcceptReply(TypedDict):
     node: str
     node_name: str
     accepted: list[AcceptedProblem]
-
-
-class SearchUsersReply(TypedDict):
-    """Each of ``uses`` has the fields of ``gary.core.volumes.data_users.DataUse``."""
-
-    uses: list[Fields]
 
 
 class OwnDataReply(TypedDict):

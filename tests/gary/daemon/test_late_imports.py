@@ -21,6 +21,7 @@ UNUSED_COMMANDS = (
     *("containers.container_streams", "containers.logs", "containers.one_offs"),
     *("nodes.drain", "nodes.join", "nodes.leave", "replication.promote", "replication.snapshots"),
     *("status.events", "status.placement_facts", "status.stats", "volumes.moves", "volumes.volumes"),
+    *("deploy.planner", "survey", "volumes.mounts.initial_contents", "volumes.mounts.path_search"),
 )
 UNUSED_FEATURES = (
     *("io.backup_requests", "backups.job", "backups.planning", "backups.work", "io.snapshot_requests"),

@@ -26,8 +26,8 @@ from tests.gary.protocol.reply_faults import faults_in
 REPOSITORY = Path(__file__).parents[3]
 ROWS = [operation for operation in ops.OPERATIONS.values() if operation is not ops.SIGNED_COMMAND]
 """The handler of a signed command returns the reply to the command inside."""
-UNTYPED = {ops.SEARCH_PROJECT, ops.SEARCH_DATA, ops.CONTENT_HOLDINGS}
-"""The first two reply with a dataclass that both sides share instead. The last one's reply is a map without fields."""
+UNTYPED = {ops.SURVEY, ops.CONTENT_HOLDINGS}
+"""Each part of a survey is a dataclass that both sides share instead. The other reply is a map without fields."""
 
 
 def _is_for_mypy(node: ast.AST) -> bool:

@@ -35,9 +35,9 @@ _CLUSTER_ADMIN = (
 _NO_KEY = "holders host_stats nodes past_host_usage ps relay version"
 _NODES = """
     check_addresses check_replication clock data_capacity dial_back drain_node identify_image local_events
-    local_host_stats layer_files lock_repository_creation order search_paths search_project share_notices version
-    check_grant check_needs earlier_images end_left_groups export_left_data report_left_data search_data share_losses
-    search_network search_users search_domains count_previews list_own_data purge_host kept_state
+    local_host_stats layer_files lock_repository_creation order survey share_notices version
+    check_grant check_needs earlier_images end_left_groups export_left_data report_left_data share_losses
+    search_network search_domains count_previews list_own_data purge_host kept_state
     local_past_host_usage
 """
 PERMITTED = {

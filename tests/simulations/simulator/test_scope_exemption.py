@@ -6,6 +6,7 @@ import pytest
 
 from gary.core.commands.deploy.data_choice import host_report
 from gary.core.commands.deploy.data_choice.reports import Similar
+from gary.core.commands.volumes.mounts import project_search
 from gary.spec import Spec, to_json
 from tests.simulations.deploy.test_from_compose import DB
 from tests.simulations.support import Safely, asked, cluster_of
@@ -46,3 +47,11 @@ def test_naming_a_deployed_application_or_a_removed_image_is_a_leak(monkeypatch,
     _, findings = deploy_on_a_new_host(removes=removes)
     assert f"leaked b'{word}'" in findings
     assert f"reveals b'{word}'" in findings
+
+
+def test_naming_a_removed_application_in_another_part_of_the_survey_is_a_leak(monkeypatch):
+    async def answer(here, command):
+        return {"volumes": ["bookshop"]}
+
+    monkeypatch.setattr(project_search, "answer", answer)
+    assert "leaked b'bookshop'" in deploy_on_a_new_host(removes=True)[1]

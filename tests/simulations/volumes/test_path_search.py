@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import asdict
 from typing import Any
 
 import pytest
 
+from gary.core.commands.volumes.mounts.path_search import PathsQuestion, SoughtPath
 from gary.core.io.io_requests import RequestIo
 from gary.core.volumes.path_search import salted_hash, trail
-from gary.model.errors import CommandError
 from gary.protocol import operations as ops
 from simulations.cluster import Cluster
 from tests.simulations.volumes.test_initial_contents import DATA, beside, cluster_with_data, deploy, shop
@@ -16,15 +17,16 @@ from tests.simulations.volumes.test_initial_contents import DATA, beside, cluste
 
 def searched(cluster: Cluster, guesses: list[str], size_bytes_max: int = 1024, id: str = "0" * 32) -> Any:
     """Return the reply or error of the first host to the last one, which asks for ``DATA`` once for each guess."""
-    sought = {"trail": list(trail("salt", DATA)), "size_bytes_max": size_bytes_max}
-    expected = [guess and salted_hash("salt", guess) for guess in guesses]
-    arguments = {"deployment": id, "salt": "salt", "sought": [sought] * len(guesses), "tails": [], "expected": expected}
+    sought = tuple(
+        SoughtPath(trail("salt", DATA), size_bytes_max, guess and salted_hash("salt", guess)) for guess in guesses
+    )
+    arguments = {"salt": "salt", "except": "other", "paths": asdict(PathsQuestion(id, sought))}
     results: list[Any] = []
 
     def ask(agent: Any, now: float) -> Any:
         agent.here.requests.ask(
             cluster.hosts[0].node,
-            ops.SEARCH_PATHS.name,
+            ops.SURVEY.name,
             arguments,
             now,
             timeout_s=10.0,
@@ -35,7 +37,7 @@ def searched(cluster: Cluster, guesses: list[str], size_bytes_max: int = 1024, i
 
     cluster.act(cluster.hosts[-1], ask)
     assert cluster.run_until(lambda: bool(results), 15.0)
-    return results[0]
+    return results[0]["paths"] or results[0]["errors"]["paths"]
 
 
 @pytest.mark.parametrize("content_hash", ["file:5ec2e7", "tree:5ec2e7"])
@@ -59,7 +61,7 @@ def test_a_host_limits_the_guesses_of_a_node_whether_they_are_right_or_wrong() -
     for _ in range(10):
         assert "imprints" in searched(cluster, ["file:wrong"] * 20)
     for guess in ("file:wrong", "file:1"):
-        assert isinstance(searched(cluster, [guess]), CommandError)
+        assert "has compared too many files" in searched(cluster, [guess])
     assert "imprints" in searched(cluster, [""])
     cluster.run(61.0)
     assert "imprints" in searched(cluster, ["file:1"])

@@ -30,7 +30,7 @@ from gary.core.commands.backup_choice import (
     reporting,
 )
 from gary.core.commands.command import Command, deployment_name
-from gary.core.commands.deploy.deploy import deploy_spec
+from gary.core.commands.deploy.deploy import deploy_restored
 from gary.core.commands.deploy.earlier_specs import check_name_available
 from gary.core.commands.deploy.given_spec import parse_spec, permitted
 from gary.core.commands.deploy.restored_specs import check_backup_secret, lost_slots
@@ -145,10 +145,10 @@ class Repositories:
         await _check_may_overwrite(here, spec, deployment)
         check_reachable(here, source, deployment, restores=True)
         if deployment is not None:
-            check_name_available(deployment, spec, command)
+            check_name_available(deployment.state.spec, spec, command)
         await permitted(here, command, deployment, spec)  # The images of a refused backup must not be loaded.
         if command["dry_run"]:
-            return await deploy_spec(here, command, spec, granted)
+            return await deploy_restored(here, command, spec, granted)
         with self._open(here, command, name, source, "restoring images and uploaded files") as access:
             if contents:
                 here.supply.stage(access.deployment, contents)
@@ -159,7 +159,7 @@ class Repositories:
         _check_restorable(here, name, deployment := to_deploy(here, name))
         await _check_may_overwrite(here, spec, deployment)
         try:
-            answer = await deploy_spec(here, command, spec, granted)
+            answer = await deploy_restored(here, command, spec, granted)
         except (CommandError, Cancelled):  # A restore that has begun continues after a timeout, or without its client.
             _record_choice(here, name, spec.restore, backups_of(name, snapshots))
             raise

@@ -1,17 +1,15 @@
-"""Plan a deploy around the volumes and paths that other applications use too, or refuse it."""
+"""Plan a deploy around the volumes and paths that other applications use too, or refuse it. No IO."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import NoReturn
 
-from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.volumes.mounts.carry_over import former_sources, with_sources
-from gary.core.commands.volumes.mounts.existing_data import can_run, planned_nodes, replicas_by_services, why_apart
-from gary.core.commands.volumes.mounts.initial_contents import Hosts, MountPlan
-from gary.core.commands.volumes.other_users import find_users
+from gary.core.commands.volumes.mounts.existing_data import planned_nodes, replicas_by_services, why_apart
+from gary.core.commands.volumes.mounts.hosts import Hosts, MountPlan
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.volumes.borrowed_data import (
     NamedData,
@@ -23,19 +21,19 @@ from gary.core.deployments.volumes.borrowed_data import (
     nodes_of_other_data,
 )
 from gary.core.deployments.volumes.chosen_locations import with_locations
+from gary.core.deployments.volumes.claims import VolumeClaim
 from gary.core.volumes.data_users import DataUse
 from gary.model.errors import CommandError, ErrorCode
-from gary.model.identity import DeploymentId, Generation, NodeId, next_clock, service_of
+from gary.model.identity import DeploymentId, Generation, NodeId, service_of
 from gary.spec import Spec
 
 _OWN_COPY = "if each host has its own on purpose, list it in x-gary.same_everywhere"
 
 
-async def search_users(here: CommandedNode, state: State, spec: Spec, hosts: Hosts) -> OtherUsers:
-    """Ask who else uses the data of ``spec``. What the application already writes is on one of its members."""
-    id, before = here.enrolment.id_of(spec.name), named_data(state.spec)
-    original = state.original or (state.spec.copy_of if state.spec else "")
-    sought = {
+def sought_users(state: State, spec: Spec) -> dict[str, bool]:
+    """Return the data whose other users matter, and for each whether it can be on a host that is no member."""
+    before, original = named_data(state.spec), original_of(state)
+    return {
         name: old is None or not old.is_lasting or data.is_replicated > old.is_replicated
         for name, data in named_data(spec).items()
         if (old := before.get(name)) is None
@@ -43,44 +41,42 @@ async def search_users(here: CommandedNode, state: State, spec: Spec, hosts: Hos
         or (original and data.writers and not old.writers)
         or (data.is_explicit and data.may_be_borrowed and not loan_of(state, data))
     }
-    nodes = here.cluster.alive if any(sought.values()) else state.holders
-    uses = await find_users(here, id, list(sought), nodes)
-    if original:
-        _check_apart_from_original(state, spec, uses, original, here.enrolment.id_of(original))
-    retained = {*here.cluster.owners(id), *(home.node or here.node for home in here.retained_data.of(id))}
-    return OtherUsers(id, state, hosts, uses, retained, next_clock(here.clock.wall_s(), state.clock))
 
 
-def _check_apart_from_original(
-    state: State, spec: Spec, uses: Mapping[str, Sequence[DataUse]], original: str, id: DeploymentId
-) -> None:
-    """The original's file may name a path or a volume of which its duplicate has got a copy."""
-    for name, data in named_data(with_sources(spec, former_sources(state, spec), state.spec)).items():
-        if data.writers and any(use.writes and use.deployment == id for use in uses.get(name, ())):
-            message = f"cannot deploy {spec.name}: it would write to {name}, the live data of {original}"
-            hint = f"mount its restored data instead, which is in {listed(sorted(named_data(state.spec)))}"
-            raise CommandError(ErrorCode.CONFLICT, message, hint)
+def original_of(state: State) -> str:
+    """Return the name of the application from whose backup this one was restored, if any."""
+    return state.original or (state.spec.copy_of if state.spec else "")
 
 
 @dataclass(frozen=True, slots=True)
 class OtherUsers:
-    """The ``uses`` of each name by other applications. ``retained``: the nodes with data of an earlier deploy."""
+    """The ``uses`` of each name by other applications. ``original``: the ID for ``original_of``."""
 
     id: DeploymentId
+    original: DeploymentId
     state: State
     hosts: Hosts
     uses: Mapping[str, Sequence[DataUse]]
-    retained: Collection[NodeId]
     clock: int
 
-    def plan_loans(self, spec: Spec, plan: MountPlan, compose: NodeId) -> None:
+    def check_apart_from_original(self, spec: Spec) -> None:
+        """The original's file may name a path or a volume of which its duplicate has got a copy."""
+        if not self.original:
+            return
+        state = self.state
+        for name, data in named_data(with_sources(spec, former_sources(state, spec), state.spec)).items():
+            if data.writers and any(use.writes and use.deployment == self.original for use in self.uses.get(name, ())):
+                hint = f"mount its restored data instead, which is in {listed(sorted(named_data(state.spec)))}"
+                self._refuse(state, f"it would write to {name}, the live data of {original_of(state)}", hint)
+
+    def plan_loans(self, spec: Spec, plan: MountPlan, compose: NodeId) -> Iterator[VolumeClaim]:
         """Send the users of another application's data to its host. ``compose``: the node of a take-over."""
         for coming, data in self._shared(spec):
             if not data.may_be_borrowed or (lender := self._lender(coming, data)) is None:
                 continue
             if compose in ("", lender.node):
                 name = lender_name(lender.deployment, lender.index)
-                plan.loans += loan_records(coming, data, name, lender.node, self.clock)
+                yield from loan_records(coming, data, name, lender.node, self.clock)
                 plan.notes.append(
                     f"another application writes {data.name} on {self.hosts.name(lender.node)}, so its users run there "
                     "and follow that application"
@@ -88,11 +84,12 @@ class OtherUsers:
 
     def plan_lending(self, spec: Spec, plan: MountPlan) -> None:
         """Begin to write new data where other applications already read it. ``spec`` has its planned mounts."""
+        borrowed = {each.name for each in plan.locations if each.lender}
         for coming, data in self._shared(spec):
             uses = [use for use in self.uses[data.name] if use.is_inside and use.node and not use.is_replicated]
             if data.is_replicated:
                 self._check_unshared(coming, data, uses)
-            elif data.is_lasting and self._is_new(data) and all(each.name != data.key for each in plan.loans):
+            elif data.is_lasting and self._is_new(data) and data.key not in borrowed:
                 readers = sorted({use.node for use in uses if not use.is_lasting and not use.lender})
                 self._join_readers(with_locations(coming, plan.locations), data, readers, plan)
 
@@ -105,7 +102,7 @@ class OtherUsers:
         return data.name not in named_data(self.state.spec)
 
     def _reaches(self, coming: State, data: NamedData, node: NodeId) -> bool:
-        return can_run(data.services, node, self.hosts) and nodes_of_other_data(coming, data) <= {node}
+        return self.hosts.can_run(data.services, node) and nodes_of_other_data(coming, data) <= {node}
 
     def _lender(self, coming: State, data: NamedData) -> DataUse | None:
         """On another host, the same path is often other data. So a path that is out of reach is no error."""
@@ -134,7 +131,8 @@ class OtherUsers:
 
     def _with_same_data(self, coming: State, data: NamedData, writers: Sequence[DataUse]) -> list[DataUse]:
         """Return the ``writers`` that a writing service can join without leaving writes of its own behind."""
-        own = {node} if (node := node_of(coming, data)) else set(self.retained)
+        retained = {*self.hosts.owners, *(home.node or self.hosts.node for home in self.hosts.retained)}
+        own = {node} if (node := node_of(coming, data)) else retained
         ordinary = [use for use in writers if not use.is_replicated]  # ``data_choice`` refuses the others.
         for use in (each for each in ordinary if own.intersection(each.former)):
             if not self.hosts.allows_new_data:
@@ -150,7 +148,7 @@ class OtherUsers:
                 continue
             services = [coming.services[service_of(slot)] for slot in groups[0]]
             used = planned_nodes(coming, groups, plan)
-            node = next((each for each in readers if can_run(services, each, self.hosts)), "")
+            node = next((each for each in readers if self.hosts.can_run(services, each)), "")
             if node and not used and not self.hosts.have_homes:
                 plan.homes |= {slot: node for slot in groups[0] if coming.data.has_data(slot)}
                 plan.notes.append(f"another application uses {data.name} on {self.hosts.name(node)}, so it goes there")
@@ -166,7 +164,7 @@ class OtherUsers:
         """Replicated data is mounted only into the application's own containers."""
         own = node_of(coming, data)
         for use in uses:
-            is_beside = use.node == own if own else can_run(data.services, use.node, self.hosts)
+            is_beside = use.node == own if own else self.hosts.can_run(data.services, use.node)
             if use.lender == self.id or is_beside:
                 cause = f"another application on {self.hosts.name(use.node)} would lose {data.name} to replication"
                 hint = "put both services into one application, or list the mount in the service's x-gary.exclude_data"

@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import replace
 from posixpath import join, normpath
+from typing import TYPE_CHECKING
 
 from gary.core.commands.database_refusal import BY_DEPLOY, BY_REPEATING, Naming, refuse, used_paths
-from gary.core.commands.volumes.mounts.initial_contents import Hosts, MountPlan, is_unpacked
-from gary.core.commands.volumes.mounts.path_search import PathSearchResult
+from gary.core.commands.volumes.mounts.carry_over import is_unpacked
 from gary.core.deployments.backups.restores import dump_in, unfinished, waiting_slots
 from gary.core.deployments.documents.promises import Promise
 from gary.core.deployments.documents.state import State
@@ -25,6 +25,10 @@ from gary.spec import Mount, Network, Service, Spec, fingerprint, restarted
 from gary.spec.database_signs import databases_among
 from gary.spec.files import shown_path
 from gary.spec.host_data import TREE, is_within
+
+if TYPE_CHECKING:
+    from gary.core.commands.volumes.mounts.hosts import Hosts, MountPlan
+    from gary.core.commands.volumes.mounts.path_search import PathSearchResult
 
 
 def check_databases_stay(state: State, spec: Spec, name_of: Naming) -> None:

@@ -6,20 +6,15 @@ import contextlib
 from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING
 
 from gary import spec as specs
 from gary.core.commands.command import Command
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.model.errors import CommandError, ErrorCode
 from gary.spec import Spec, SpecError
 from gary.spec.pinning import with_pins_of
 from gary.spec.revisions import with_versions_of
-
-if TYPE_CHECKING:
-    pass
 
 VERSION_SIZE_BYTES = 8
 DIGESTS = "the image digests"
@@ -45,13 +40,13 @@ def with_carried_over(here: CommandedNode, state: State, spec: Spec) -> Spec:
     return spec
 
 
-def check_name_available(deployment: Deployment, spec: Spec, command: Command) -> None:
-    """Raise ``CommandError`` if the name of ``spec`` is taken by a shared network or an unrelated application.
+def check_name_available(old: Spec | None, spec: Spec, command: Command) -> None:
+    """Raise ``CommandError`` if the name of ``spec`` is taken by ``old``: a shared network or an unrelated application.
 
     An application is unrelated if it has no service name in common with ``spec``. ``--replace`` overrides that.
     """
-    old = deployment.state.spec
-    assert old is not None
+    if old is None:
+        return
     if old.is_network or spec.is_network:
         what = "a shared network" if old.is_network else "an application"
         message = f"the name {spec.name!r} is taken by {what}"

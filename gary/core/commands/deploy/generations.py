@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -14,14 +13,12 @@ from gary.core.commands.deploy import restored_specs
 from gary.core.commands.deploy.disk_estimate import disk_notes
 from gary.core.commands.deploy.earlier_specs import refusing_bad_specs
 from gary.core.commands.deploy.given_spec import limited
-from gary.core.commands.deploy.plan import plan_change
+from gary.core.commands.deploy.plan import DeployPlan, plan_change
 from gary.core.commands.deploy.spec_checks import check_spec
 from gary.core.commands.deployment_lookup import check_not_purging, to_deploy
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.preconditions import check_not_expelled, wait_for_sync
 from gary.core.commands.replies import status_json
-from gary.core.commands.volumes.mounts.initial_contents import MountPlan
-from gary.core.deployments.containers.hostnames import set_hostnames
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.state import State
@@ -34,13 +31,11 @@ from gary.core.deployments.generations.releases import automatic_rollbacks
 from gary.core.deployments.jobs.done_jobs import still_done
 from gary.core.deployments.jobs.restored_jobs import split_done_jobs
 from gary.core.deployments.scheduling.assignment import resilience
-from gary.core.deployments.volumes.chosen_locations import record_locations
-from gary.core.deployments.volumes.home_records import assign_found
 from gary.core.deployments.volumes.missing_mount_directories import without_used_directories
 from gary.core.images.found_images import unresolved
 from gary.core.tasks import TimedOut
 from gary.model.errors import CommandError, ErrorCode
-from gary.model.identity import DeploymentId, Generation, Slot, next_clock
+from gary.model.identity import DeploymentId, Generation, next_clock
 from gary.protocol import operations as ops
 from gary.spec import Spec, encode
 from gary.spec.hooks import due_hooks
@@ -48,7 +43,6 @@ from gary.spec.restarts import MARK_SIZE_BYTES, restarted
 from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
-    from gary.core.commands.deploy.take_over_plan import TakeOverPlan
     from gary.protocol.replies.deploy import DeployDetails, DeployReply
 
 DURABLE_WAIT_S = 20.0
@@ -58,25 +52,17 @@ INSTANCE_SIZE_BYTES = 16
 """Large enough that an instance ID cannot be guessed, so knowing it proves access to the deployment's document."""
 
 
-async def create(
-    here: CommandedNode,
-    id: DeploymentId,
-    spec: Spec,
-    command: Command,
-    seeding: MountPlan,
-    take_over: TakeOverPlan | None,
-    hostnames: Mapping[Slot, str],
-) -> DeployReply:
+async def create(here: CommandedNode, plan: DeployPlan, command: Command) -> DeployReply:
     """Create a new deployment, with this node as its first member."""
-    spec, done_jobs = split_done_jobs(spec)
-    checked = await check_spec(here, command, None, spec, locations=seeding.locations)
+    id, (spec, done_jobs) = here.enrolment.id_of(plan.spec.name), split_done_jobs(plan.spec)
+    checked = await check_spec(here, command, None, spec, locations=plan.locations)
     to_deploy(here, spec.name)  # Raises if another node has created it meanwhile.
-    planned = plan_change(here, command, id, None, checked, seeding, {})
+    planned = plan_change(here, command, id, None, checked, plan, {})
     if command.has_flag("dry_run"):
         return {**planned, "notes": planned["notes"] + await disk_notes(here, None, checked.spec)}
     # A key that has signed the command has a grant in the ledger, and must not get one that outlasts it.
     operator = parse_credential(command) if command.arguments.get("operator") and not command.operator else None
-    document = first_document(here, id, checked, done_jobs, operator, seeding, take_over, command, hostnames)
+    document = first_document(here, id, checked, done_jobs, operator, plan, command)
     deployment, change = store_new(here, id, document)
     return await _when_decided(here, deployment, change, _stamped_until_pinned(planned, deployment.state), command)
 
@@ -92,10 +78,8 @@ def first_document(
     checked: CheckedSpec,
     done_jobs: tuple[str, ...],
     operator: Credential | None,
-    seeding: MountPlan,
-    take_over: TakeOverPlan | None,
+    plan: DeployPlan,
     command: Command,
-    hostnames: Mapping[Slot, str],
 ) -> Document:
     """Create the document of a new deployment, with its first spec and this node as the only member.
 
@@ -105,7 +89,9 @@ def first_document(
     draft = document.draft()
     for instance in here.tombstones.instances(id):
         draft.remove(instance, here.tombstones.received(id))
-    earlier = max((seeding.earlier_clock, *(home.since for home in here.retained_data.of(id))))
+    earlier = max(
+        (plan.choice.earlier_clock if plan.choice else 0, *(home.since for home in here.retained_data.of(id)))
+    )
     generation = Generation(here.random_hex(INSTANCE_SIZE_BYTES), next_clock(here.clock.wall_s(), earlier), here.node)
     cause = _cause(here, command)
     add_generation(
@@ -118,12 +104,7 @@ def first_document(
         [each.name for each in spec.services],
         done_jobs,
     )
-    assign_found(draft, spec.name, seeding.homes, seeding.read_volumes)
-    record_locations(draft, seeding.locations, generation.clock)
-    hostnames = {**(take_over.hostnames if take_over else {}), **hostnames}
-    set_hostnames(State(), here.node, hostnames, draft)
-    if take_over is not None:
-        take_over.record(generation, spec, draft)
+    plan.record(State(), generation, spec, draft)
     if operator is not None:
         draft.grant(generation.instance, operator.key, operator.watchword)
     if command.is_confined and here.key_access.patterns(command.operator, spec.name):
@@ -152,20 +133,18 @@ async def change(
     here: CommandedNode, deployment: Deployment, spec: Spec, command: Command, rollback: DeployDetails | None = None
 ) -> DeployReply:
     """Save a ``spec`` that was derived from the deployment's own. ``rollback`` is added to the reply."""
-    return await update(here, deployment, spec, command, MountPlan(), {}, rollback)
+    return await update(here, deployment, DeployPlan(spec), command, rollback)
 
 
 async def update(
     here: CommandedNode,
     deployment: Deployment,
-    spec: Spec,
+    plan: DeployPlan,
     command: Command,
-    seeding: MountPlan,
-    hostnames: Mapping[Slot, str],
     rollback: DeployDetails | None = None,
 ) -> DeployReply:
-    """Save ``spec`` as the deployment's next generation (version), unless nothing changed or this is a dry run."""
-    spec = limited(here, command, deployment, spec)
+    """Save ``plan`` as the deployment's next generation (version), unless nothing changed or this is a dry run."""
+    spec = limited(here, command, deployment, plan.spec)
     state, action = deployment.state, _action(command)
     if action == SOME_SERVICES:
         from gary.core.commands.deploy.selected_services import keeping_other_services
@@ -184,15 +163,15 @@ async def update(
         with refusing_bad_specs():
             spec = restarted(spec, hooks, here.random_hex(MARK_SIZE_BYTES))
             encode(spec)
-    checked = await check_spec(here, command, deployment, spec, locations=seeding.locations)
+    checked = await check_spec(here, command, deployment, spec, locations=plan.locations)
     spec, state = checked.spec, deployment.state
     assert state.spec is not None
     assert state.effective is not None
-    is_new = _differs(state.spec, spec) or state.is_failing or bool(seeding.loans)
+    is_new = _differs(state.spec, spec) or state.is_failing or any(each.lender for each in plan.locations)
     is_new = is_new or bool(rollback and automatic_rollbacks(state))  # That ends the report of the failed update.
     is_version = is_new and action in (*DEPLOYS, ops.ROLLBACK.name)
     is_new = is_new or await _must_be_stated(here, deployment, command)
-    planned = plan_change(here, command, deployment.id, state, checked, seeding, rollback or {})
+    planned = plan_change(here, command, deployment.id, state, checked, plan, rollback or {})
     planned["generation"] = number = state.number(state.effective) + is_new
     if command.has_flag("dry_run"):
         return {**planned, "notes": planned["notes"] + await disk_notes(here, deployment, spec)}
@@ -209,9 +188,7 @@ async def update(
         generation = replace(generation, clock=next_clock(here.clock.wall_s(), state.clock | 0xFFFF))
     draft = deployment.document.draft()
     add_generation(draft, state, deployment.view(), generation, checked, _cause(here, command), named, done_jobs)
-    assign_found(draft, spec.name, seeding.homes, seeding.read_volumes)
-    record_locations(draft, seeding.locations, generation.clock)
-    set_hostnames(state, here.node, hostnames, draft)
+    plan.record(state, generation, spec, draft)
     if command.operation is ops.RESTORE:
         restored_specs.release_lost_slots(draft, state, deployment.view(), spec, here.node)
     change = deployment.write(draft, here.clock.now)

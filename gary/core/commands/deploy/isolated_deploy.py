@@ -3,27 +3,27 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 
 from gary.core.commands.command import Command
+from gary.core.commands.deploy.plan import DeployPlan
 from gary.core.commands.isolation_guard import isolated_change
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.volumes.data_places import stored_data
 from gary.model.errors import CommandError, ErrorCode
-from gary.protocol import operations as ops
 from gary.spec import File, FileKind, Service, Spec
 from gary.spec.external import SecretChoice
 from gary.text.shell_commands import shell_command
 
 
-def prepare(state: State, command: Command, spec: Spec) -> tuple[Spec, list[str], list[str]]:
-    """Return what to deploy to the instance with ``state``, with notes and warnings. Raises ``CommandError``."""
-    is_restore = command.operation is ops.RESTORE
-    warnings = [] if is_restore else _check_secrets(state, spec, command.arguments.get("secrets") or {})
+def prepare(state: State, command: Command, plan: DeployPlan) -> DeployPlan:
+    """Return what to deploy to the instance with ``state``. Raises ``CommandError``."""
+    warnings = _check_secrets(state, plan.spec, command.arguments.get("secrets") or {})
     if not state.drill:
-        return spec, [], warnings
-    isolated = isolated_change(state, command, spec)
-    notes = [f"{spec.name} is a drill, and stays isolated", *isolated.notes]
-    return isolated.spec, notes, [*map(str, isolated.left_out), *warnings]
+        return plan.telling((), warnings)
+    isolated = isolated_change(state, command, plan.spec)
+    notes = [f"{state.name} is a drill, and stays isolated", *isolated.notes]
+    return replace(plan, spec=isolated.spec).telling(notes, [*map(str, isolated.left_out), *warnings])
 
 
 def _check_secrets(state: State, spec: Spec, choices: Mapping[str, str]) -> list[str]:

@@ -1,4 +1,4 @@
-"""Refuse to create data that a host which is down may already have. One set of the two would later be set aside."""
+"""Whether a deploy involves data, and whether it may create some that a host which is down may already have."""
 
 from __future__ import annotations
 
@@ -13,8 +13,27 @@ from gary.core.commands.volumes.mounts.carry_over import services_with_new_data
 from gary.core.deployments.documents.state import State
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import NodeId, service_of
-from gary.spec import Spec, has_home
+from gary.spec import MountType, Spec, has_home
 from gary.spec.caches import has_only_anonymous_data
+from gary.spec.replication_defaults import mentions_replication
+
+
+def involves_data(here: CommandedNode, command: Command, state: State, spec: Spec) -> bool:
+    """Whether anything on the hosts can matter. Uploads that the services only read are the same everywhere."""
+    mounts = (mount for service in spec.services for mount in service.mounts if mount.type is not MountType.TMPFS)
+    return (
+        any(not (mount.read_only and mount.payload) for mount in mounts)
+        or any(map(mentions_replication, (*spec.services, *state.services.values())))
+        or bool(spec.new_directories or command["use_data"])
+        or is_under_compose(here, command, state, spec)
+    )
+
+
+def is_under_compose(here: CommandedNode, command: Command, state: State, spec: Spec) -> bool:
+    """The file does not show an image's volumes, and a survey for those would delay every stateless application."""
+    others = (here.engines.other_writers or ()) if state.spec is None else ()
+    is_told = command.has_flag("under_compose") or command.has_flag("take_over")
+    return is_told or any(each.project == spec.name for each in others)
 
 
 async def check_deploy_may_create_data(

@@ -10,18 +10,20 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from itertools import product
 
 from gary.core.commands.node_names import listed
+from gary.core.commands.volumes.mounts.coverage import Coverage, plan_coverage
+from gary.core.commands.volumes.mounts.hosts import Hosts
+from gary.core.commands.volumes.mounts.initial_contents import capacity_after
+from gary.core.commands.volumes.mounts.path_owners import PathOwners
 from gary.core.commands.volumes.mounts.path_search import PathSearchResult
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.replication.replicated_groups import is_replicating, replicated_groups
 from gary.core.deployments.scheduling.data_affinity import are_counterparts
-from gary.core.deployments.scheduling.placement import after, refusal, requirement
 from gary.core.deployments.volumes.data_mounts import data_left_behind
-from gary.core.deployments.volumes.data_places import where
-from gary.core.host.resources import AvailableResources
+from gary.core.deployments.volumes.data_places import where, with_retained
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import Generation, NodeId, service_of
 from gary.spec import Service, Spec
@@ -34,35 +36,34 @@ from gary.spec.ties import required_ties
 Services = Sequence[Service]
 
 
-@dataclass(frozen=True, slots=True)
-class Surroundings:
-    """What a deploy knows besides the deployment's document.
+def plan_replication(state: State, spec: Spec, hosts: Hosts, found: PathSearchResult) -> tuple[Coverage, list[str]]:
+    """Decide what replication covers, and then the groups. Return that with notes. Raises ``CommandError``."""
+    coverage = plan_coverage(state, spec, PathOwners(found, (*hosts.rooms, *hosts.other_rooms)))
+    spec, notes = plan_groups(state, coverage.spec, hosts, found, coverage.waiting)
+    return replace(coverage, spec=spec), notes
 
-    - ``may_join``: the hosts with data of an earlier deploy are known.
-    - ``rooms``: the capacity of each host without the application.
-    - ``waiting``: the services that cannot fail over as their file asks.
-    - ``stores``: the IDs of the groups that a removed deployment has left.
+
+def plan_groups(
+    state: State, given: Spec, hosts: Hosts, found: PathSearchResult, waiting: Collection[str] = ()
+) -> tuple[Spec, list[str]]:
+    """Return ``given`` with its groups, and notes about them. Raises ``CommandError`` if a named group is invalid.
+
+    ``waiting``: the services that cannot fail over as their file asks.
     """
-
-    may_join: bool
-    rooms: Sequence[AvailableResources]
-    found: PathSearchResult
-    waiting: Collection[str]
-    stores: Collection[str]
-
-
-def plan_groups(state: State, given: Spec, around: Surroundings) -> tuple[Spec, list[str]]:
-    """Return ``given`` with its groups, and notes about them. Raises ``CommandError`` if a named group is invalid."""
+    if not any(service.replicate for service in given.services):
+        return given, []
+    state = with_retained(state, hosts.retained, hosts.node)
+    may_join = bool(hosts.retained) or len(hosts.owners) < 2  # Otherwise it is unknown which host has which data.
     named = {service.name for unit in units_of(given) if any(each.group for each in _writers(unit)) for service in unit}
     for fault in replication_faults(given):
         raise CommandError(ErrorCode.REFUSED, f"{'.'.join(fault.keys)}: {fault.reason}", fault.hint)
     spec = _with_earlier_groups(given, _recorded(state, given, named))
-    planner = _Planner(state, around)
+    planner = _Planner(state, hosts, found, waiting)
     settled = {name for name, service in state.services.items() if service.replicate} | planner.with_stores(spec)
     new = [unit for unit in units_of(spec) if (settled | named).isdisjoint(_names(unit))]
     unplaced = {name for unit in new for name in _names(unit)}
     for unit in new:
-        placed = (group for group in groups_of(spec) if unplaced.isdisjoint(_names(group)) and around.may_join)
+        placed = (group for group in groups_of(spec) if unplaced.isdisjoint(_names(group)) and may_join)
         joined = (planner.joined(spec, unit, group, named) for group in placed)
         spec = next(filter(None, joined), spec)
         unplaced.difference_update(_names(unit))
@@ -119,9 +120,11 @@ def _recorded(state: State, spec: Spec, named: Collection[str]) -> dict[str, str
 
 
 class _Planner:
-    def __init__(self, state: State, around: Surroundings) -> None:
+    def __init__(self, state: State, hosts: Hosts, found: PathSearchResult, waiting: Collection[str]) -> None:
         self._state = state
-        self._around = around
+        self._hosts = hosts
+        self._found = found
+        self._waiting = waiting
 
     def _after(self, spec: Spec) -> State:
         return replace(self._state, specs={Generation("", 0, "0"): spec})
@@ -129,7 +132,7 @@ class _Planner:
     def with_stores(self, spec: Spec) -> set[str]:
         """Return the services that have their own group in the stores of a removed deployment."""
         groups = replicated_groups(self._after(spec)).values()
-        return {service_of(slot) for group in groups if group.id in self._around.stores for slot in group.writers}
+        return {service_of(slot) for group in groups if group.id in self._hosts.stores for slot in group.writers}
 
     def joined(self, spec: Spec, unit: Services, group: Services, named: Collection[str]) -> Spec | None:
         """Return ``spec`` with ``unit`` in ``group``, or None if it must stay apart."""
@@ -166,30 +169,22 @@ class _Planner:
     def _waits_for_host(self, spec: Spec, services: Services) -> bool:
         """An external volume counts, because a deploy does not know which host has it."""
         return bool(
-            any(service.name in self._around.waiting for service in services)
+            any(service.name in self._waiting for service in services)
             or any(mount.is_external for service in services for mount in written_data(service))
             or unfenced(services)
             or data_left_behind(self._after(spec), [f"{service.name}/1" for service in services])
         )
 
     def _fitting(self, services: Services) -> set[NodeId]:
-        needs = [requirement(service) for service in services for _ in range(service.replicas)]
-
-        def fits(room: AvailableResources) -> bool:
-            for needed in needs:
-                if refusal(needed, room):
-                    return False
-                room = after(room, needed)
-            return True
-
-        return {room.node for room in self._around.rooms if fits(room)}
+        replicas = [service for service in services for _ in range(service.replicas)]
+        return {room.node for room in self._hosts.capacities if capacity_after(replicas, room)}
 
     def _places(self, state: State, services: Services) -> Iterator[frozenset[NodeId]]:
         """Yield the hosts that have each piece of the services' data, as far as it exists."""
         for service in services:
             yield from (frozenset((node,)) for node in where(state, f"{service.name}/1"))
             for mount in written_data(service):
-                imprints = self._around.found.imprints.get(mount.beside or host_path_of(mount), {})
+                imprints = self._found.imprints.get(mount.beside or host_path_of(mount), {})
                 having = frozenset(node for node, imprint in imprints.items() if imprint != EMPTY)
                 if having and not state.data.locations.claims_to((source_of(mount),), "1"):
                     yield having

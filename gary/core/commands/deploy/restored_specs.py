@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
 from gary.core.deployments.backups.restores import restore_of, unfinished
 from gary.core.deployments.documents.draft import Draft
@@ -16,6 +17,9 @@ from gary.spec import Service, Spec, has_home
 from gary.spec.host_data import source_of, written_data
 from gary.spec.replication_faults import replication_faults, with_groups
 from gary.spec.repositories import Backend, backend_of, repository, restore_source
+
+if TYPE_CHECKING:
+    from gary.core.commands.deploy.plan import DeployPlan
 
 
 def check_backup_secret(spec: Spec, *, is_dry_run: bool) -> None:
@@ -57,10 +61,15 @@ def _data_names(service: Service) -> set[str]:
     return {mount.beside or source_of(mount) or mount.target for mount in written_data(service)}
 
 
-def with_present_groups(state: State, spec: Spec) -> Spec:
-    """Return the ``spec`` of a backup with the groups that the application has now, if its settings allow them."""
-    present = with_groups(spec, {name: each.group for name, each in state.services.items() if each.replicate})
-    return spec if any(replication_faults(present)) else present
+def plan_restore(state: State, plan: DeployPlan, here: NodeId) -> DeployPlan:
+    """No host is surveyed: the mounts were planned when the spec was first deployed, and the backup has their data.
+
+    An application that exists keeps its groups, if the backup's settings allow them.
+    """
+    if state.spec is None:
+        return replace(plan, home_nodes=_directory_homes(plan.spec, here))
+    present = with_groups(plan.spec, {name: each.group for name, each in state.services.items() if each.replicate})
+    return plan if any(replication_faults(present)) else replace(plan, spec=present)
 
 
 def lost_slots(state: State, view: ClusterView, spec: Spec) -> list[Slot]:
@@ -72,10 +81,10 @@ def lost_slots(state: State, view: ClusterView, spec: Spec) -> list[Slot]:
 def release_lost_slots(draft: Draft, state: State, view: ClusterView, spec: Spec, here: NodeId) -> None:
     """Let the ``lost_slots`` start elsewhere, because the restore brings their data."""
     for slot in lost_slots(state, view, spec):
-        release(state, draft, slot, directory_homes(spec, here).get(slot, ""))
+        release(state, draft, slot, _directory_homes(spec, here).get(slot, ""))
 
 
-def directory_homes(spec: Spec, here: NodeId) -> dict[Slot, NodeId]:
+def _directory_homes(spec: Spec, here: NodeId) -> dict[Slot, NodeId]:
     """Return the slots that must start ``here``, next to a directory repository, if they have no home."""
     slots = {slot for part in (spec.restore.parts if spec.restore else ()) for slot in part.slots}
     first = (f"{service.name}/1" for service in spec.services if has_home(service) and not service.constraints)

@@ -7,9 +7,7 @@ from typing import TYPE_CHECKING
 
 from gary.core.commands.command import Command
 from gary.core.commands.deploy.generations import change
-from gary.core.commands.deploy.mount_planning import _grouped
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.commands.volumes.mounts.path_search import PathSearchResult
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.volumes.data_places import stored_data
@@ -30,7 +28,11 @@ async def scale(here: CommandedNode, command: Command, deployment: Deployment) -
     state = deployment.state
     spec = checked_scale(state, command["services"])
     if any(service.group for service in state.services.values()):
-        spec, _ = _grouped(here, state, spec, PathSearchResult(), set())
+        from gary.core.commands.deploy.gathering import known_hosts
+        from gary.core.commands.deploy.replicated_groups import plan_groups
+        from gary.core.commands.volumes.mounts.path_search import PathSearchResult
+
+        spec, _ = plan_groups(state, spec, known_hosts(here, command, deployment.id, state), PathSearchResult())
     return await change(here, deployment, spec, command)
 
 

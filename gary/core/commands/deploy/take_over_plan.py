@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from posixpath import normpath
 from typing import TYPE_CHECKING, NoReturn
 
+from gary.core.commands.deploy.plan import DeployPlan
 from gary.core.commands.node_names import listed
 from gary.core.commands.volumes.mounts.carry_over import only_read_volumes, with_mounts, with_sources
-from gary.core.commands.volumes.mounts.initial_contents import Hosts, MountPlan
+from gary.core.commands.volumes.mounts.existing_data import check_no_other_instance
+from gary.core.commands.volumes.mounts.hosts import Hosts
 from gary.core.commands.volumes.mounts.project_search import ProjectSearch
 from gary.core.deployments.containers.take_over import anonymous_volumes, stop_order
 from gary.core.deployments.documents.draft import Draft
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.scheduling.placement import after, is_suitable, per_node_max, refusal, requirement
+from gary.core.deployments.scheduling.placement import after, per_node_max, refusal, requirement
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.core.deployments.volumes.home_records import assign_first
 from gary.core.deployments.volumes.take_over_records import TakeOver
@@ -37,13 +39,15 @@ class TakeOverPlan:
     """``containers``: all that stop, in that order. ``replaced``: the one whose data and image each slot gets.
 
     ``finished``: the slots that do not run again. ``left_files``: what the containers have outside their mounts, by ID.
+    ``directories``: the relative paths that the host has, so that they are not uploaded.
     """
 
     node: NodeId
     host: str
     containers: Sequence[OtherContainer]
     replaced: Mapping[Slot, OtherContainer]
-    finished: tuple[Slot, ...] = ()
+    finished: tuple[Slot, ...]
+    directories: Collection[str]
     left_files: Mapping[str, LayerFiles] = field(default_factory=dict)
 
     @property
@@ -51,6 +55,11 @@ class TakeOverPlan:
         """Programs such as RabbitMQ find their data by their hostname, so a container with data passes it on."""
         with_data = {slot: each.hostname for slot, each in self.replaced.items() if any(map(_is_data, each.mounts))}
         return {slot: name for slot, name in with_data.items() if HOST_NAME.fullmatch(name)}
+
+    @property
+    def adopted(self) -> list[Slot]:
+        """The slots that get anonymous volumes."""
+        return [slot for slot, container in self.replaced.items() if anonymous_volumes(container)]
 
     def anonymous_volumes_of(self, slot: Slot) -> dict[str, str]:
         return anonymous_volumes(self.replaced[slot])
@@ -85,22 +94,19 @@ class TakeOverPlan:
         assign_first(State(specs={generation: spec}), draft, self.replaced, adopted, self.node)
 
 
-def plan_take_over(
-    state: State, spec: Spec, search: ProjectSearch, hosts: Hosts, plan: MountPlan
-) -> tuple[Spec, TakeOverPlan | None]:
-    """Return ``spec`` with Compose's directories, and the take-over. Adds to ``plan``, and raises ``CommandError``.
+def plan_take_over(state: State, before: DeployPlan, search: ProjectSearch, hosts: Hosts) -> DeployPlan:
+    """Return the plan with Compose's directories and host, and with the take-over. Raises ``CommandError``.
 
-    There is none if the application has been taken over before, so that a script can repeat its command.
+    There is none if Gary already runs the application, so that a script can repeat its command.
     """
-    services = {service.name: service for service in spec.services}
+    spec, services = before.spec, {service.name: service for service in before.spec.services}
     found: dict[NodeId, list[OtherContainer]] = {}
     for node, container in search.containers():
         if container.is_of(spec.name, services):
             found.setdefault(node, []).append(container)
     if state.runs_under_gary:
         _check_nothing_runs(spec, found, hosts)
-        plan.notes.append(f"Gary already runs {spec.name}, so there is nothing to take over")
-        return spec, None
+        return before.telling([f"Gary already runs {spec.name}, so there is nothing to take over"])
     node = _choose_host(spec, found, search, hosts)
     if any(container.is_in_stack for container in found[node]):
         hint = f"run '{shell_command('docker stack rm {}', spec.name)}', and then deploy without --take-over"
@@ -110,15 +116,19 @@ def plan_take_over(
     spec = _with_directories(spec, replaced)
     for slot, container in replaced.items():
         _check_same_data(spec, container, spec.service(service_of(slot)) or Service(""))
-    take_over = TakeOverPlan(node, hosts.name(node), ordered, replaced, _finished(spec, replaced))
-    if state.spec is None:
-        plan.homes = {slot: node for slot in replaced if has_home(services[service_of(slot)])}
-        mounted = {mount.volume for container in replaced.values() for mount in container.mounts}
-        plan.read_volumes = {name: node for name in only_read_volumes(spec) if name in mounted}
-    plan.adopted = [slot for slot, container in replaced.items() if anonymous_volumes(container)]
-    plan.needless = sorted({mount.beside for each in spec.services for mount in _directories(each, replaced)})
-    _check_leftovers(spec, take_over, search, hosts, plan)
-    return spec, take_over
+    directories = {mount.beside for each in spec.services for mount in _directories(each, replaced)}
+    take_over = TakeOverPlan(node, hosts.name(node), ordered, replaced, _finished(spec, replaced), directories)
+    plan = replace(before, spec=spec, take_over=take_over).telling(_leftovers(spec, take_over, search, hosts))
+    check_no_other_instance(state, spec, search, hosts, {container.id for container in ordered})
+    if state.spec is not None:
+        return plan
+    mounted = {mount.volume for container in replaced.values() for mount in container.mounts}
+    return replace(
+        plan,
+        hostnames={**take_over.hostnames, **plan.hostnames},
+        home_nodes={slot: node for slot in replaced if has_home(services[service_of(slot)])},
+        read_volumes={name: node for name in only_read_volumes(spec) if name in mounted},
+    )
 
 
 def refuse(spec: Spec, cause: str, hint: str, code: ErrorCode = ErrorCode.REFUSED) -> NoReturn:
@@ -142,12 +152,7 @@ def _choose_host(
     nodes = [node for node, containers in found.items() if any(each.is_running for each in containers)] or list(found)
     if len(nodes) > 1:
         stateful = [service for service in spec.services if written_data(service)] or spec.services
-        suitable = [
-            node
-            for node in nodes
-            if node not in hosts.rooms
-            or all(is_suitable(s, hosts.rooms[node], is_running_there=True) for s in stateful)
-        ]
+        suitable = [node for node in nodes if hosts.can_run(stateful, node)]
         if len(suitable) != 1:
             hint = f"choose one with the constraint 'node.hostname == HOST' in deploy.placement of {stateful[0].name}"
             refuse(spec, f"Compose has it on several hosts ({hosts.named(nodes)})", hint, ErrorCode.CONFLICT)
@@ -156,7 +161,8 @@ def _choose_host(
 
 
 def _refuse_without_containers(spec: Spec, search: ProjectSearch, hosts: Hosts) -> NoReturn:
-    unasked = {**search.unasked, **dict.fromkeys(search.declining, "it declines foreign-resources")}
+    declining = (node for node, report in search.found.items() if report.declines)
+    unasked = {**search.unasked, **dict.fromkeys(declining, "it declines foreign-resources")}
     cause = "no host has containers of a Compose project with this name"
     if unasked:
         cause += f", but {listed(sorted(f'{hosts.name(n)} ({why})' for n, why in unasked.items()))} could not be asked"
@@ -278,7 +284,8 @@ def _shown(application: str, mount: Mount) -> str:
     return volume_name(application, mount) or f"a new {mount.type}"
 
 
-def _check_leftovers(spec: Spec, take_over: TakeOverPlan, search: ProjectSearch, hosts: Hosts, plan: MountPlan) -> None:
+def _leftovers(spec: Spec, take_over: TakeOverPlan, search: ProjectSearch, hosts: Hosts) -> Iterator[str]:
+    """Yield notes about the containers that no slot replaces. Raises ``CommandError``."""
     others = (each for each in search.found[take_over.node].containers if each not in take_over.containers)
     if names := sorted(each.name for each in others if each.project == spec.name and each.is_running):
         cause = f"the file has no service for {listed(names)}, which could no longer reach the other containers"
@@ -289,4 +296,4 @@ def _check_leftovers(spec: Spec, take_over: TakeOverPlan, search: ProjectSearch,
             service = spec.service(each.service) or Service("")
             if sum(service_of(slot) == service.name for slot in take_over.replaced) < service.replicas:
                 hosts.check_may_start_without(spec.name, cause, f"let all replicas of {service.name} run on one host")
-            plan.notes.append(f"{cause}; they are kept")
+            yield f"{cause}; they are kept"

@@ -6,10 +6,10 @@ from collections.abc import Mapping
 
 from gary.core.commands.command import Command
 from gary.core.commands.deploy.generations import DURABLE_WAIT_S, first_document, store_new
+from gary.core.commands.deploy.plan import DeployPlan
 from gary.core.commands.deploy.spec_checks import check_spec
 from gary.core.commands.isolation_guard import checked_isolation
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.commands.volumes.mounts.initial_contents import MountPlan
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.jobs.restored_jobs import split_done_jobs
 from gary.model.errors import CommandError, ErrorCode
@@ -43,7 +43,7 @@ async def create_drill(
         raise CommandError(ErrorCode.REFUSED, message, "drills need Docker")
     spec, done_jobs = split_done_jobs(spec)
     checked = await check_spec(here, command, None, spec)
-    document = first_document(here, id, checked, done_jobs, None, MountPlan(), None, command, hostnames)
+    document = first_document(here, id, checked, done_jobs, None, DeployPlan(spec, hostnames), command)
     deployment, change = store_new(here, id, document)
     await here.tasks.timeout(deployment.sync.durable(change, lambda: 1), DURABLE_WAIT_S)
     return deployment

@@ -77,7 +77,7 @@ async def resolve(
         spec = with_other_services(here, command, State() if deployment is None else deployment.state, spec)
     own = tuple(service for service in spec.services if not selected or service.name in selected)
     if deployment is not None:
-        check_name_available(deployment, spec, command)
+        check_name_available(deployment.state.spec, spec, command)
     if command.operation is ops.RESOLVE and not (deployment and deployment.state.drill):
         await check_network_names(here, command, None if deployment is None else deployment.state.spec, spec)
     image_requests = _image_requests(here, replace(spec, services=own), deployment)

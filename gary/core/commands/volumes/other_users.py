@@ -2,60 +2,46 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
 from dataclasses import asdict
 from itertools import islice
 from typing import TYPE_CHECKING
 
 from gary.core.commands.command import Command
-from gary.core.commands.member_engines import rejecting_invalid_arguments
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.commands.peers import ask_each
+from gary.core.commands.survey import SALT_SIZE_BYTES, ask_hosts
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.volumes.borrowed_data import lending_deployment, loan_of, named_data
 from gary.core.deployments.volumes.data_mounts import data_group
 from gary.core.host.host_policy import Access
 from gary.core.volumes.data_users import (
-    ANSWER_WAIT_S,
-    SALT_SIZE_BYTES,
     USES_MAX,
     DataUse,
-    question,
+    UsersQuestion,
     read_uses,
+    users_question,
     uses_in,
 )
 from gary.core.volumes.path_search import salted_hash
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import DeploymentId, NodeId, Slot, service_of
-from gary.protocol import operations as ops
 from gary.protocol.reading import read
 
 if TYPE_CHECKING:
-    from gary.protocol.replies.volumes import SearchUsersReply
+    from gary.protocol.replies.common import Fields
 
 
-async def find_users(
-    here: CommandedNode, id: DeploymentId, names: Sequence[str], nodes: Iterable[NodeId], targets: Sequence[NodeId] = ()
-) -> dict[str, list[DataUse]]:
-    """Ask the live ones of ``nodes`` which applications other than ``id`` use each of ``names``."""
-    arguments = question(here.random_hex(SALT_SIZE_BYTES), id, names, targets)
-    asked = sorted(node for node in nodes if node in here.cluster.alive) if names else []
-    return read_uses((await ask_each(here, asked, ops.SEARCH_USERS, arguments, ANSWER_WAIT_S)).values(), names)
-
-
-async def answer(here: CommandedNode, command: Command) -> SearchUsersReply:
-    """Any node may search, because any node may deploy. A host that declines ``foreign-resources`` tells none."""
-    with rejecting_invalid_arguments():
-        salt, sought = command["salt"], read(list[list[str]], command["sought"], "sought", bounded=True)
+async def answer(here: CommandedNode, command: Command) -> Fields:
+    """Answer the part ``users`` of a survey. A host that declines ``foreign-resources`` tells none."""
+    salt, asked = command["salt"], read(UsersQuestion, command["users"], "users", bounded=True)
     is_peer = command.asker not in ("", here.node)
     if is_peer and here.advertising.room().policy.forbids(Access.FOREIGN_RESOURCES):
         return {"uses": []}
-    targets = [room for node in command["targets"] if (room := here.cluster.room(node))]
+    targets = [room for node in asked.targets if (room := here.cluster.room(node))]
     uses = (
         use
         for id, each in sorted(here.deployments.items())
         if salted_hash(salt, id) != command["except"] and not each.state.drill
-        for use in uses_in(id, each.state, each.view(), salt, sought, targets)
+        for use in uses_in(id, each.state, each.view(), salt, asked.sought, targets)
     )
     return {"uses": [asdict(use) for use in islice(uses, USES_MAX)]}
 
@@ -69,7 +55,9 @@ async def check_others_follow(
     mounted = [data for data in named_data(state.spec).values() if any(each.name in services for each in data.services)]
     shared = [data for data in mounted if data.writers or loan_of(state, data)]
     targets = [to] if to else [node for node in alive if node != source]
-    users = await find_users(here, deployment.id, [data.name for data in shared], alive, targets)
+    salt, names = here.random_hex(SALT_SIZE_BYTES), [data.name for data in shared]
+    question = {"users": users_question(salt, names, targets)}
+    users = read_uses((await ask_hosts(here, alive if names else (), deployment.id, salt, question)).values(), names)
     for data in shared:
         lender = lending_deployment(loan_of(state, data))
         for use in (each for each in users[data.name] if each.deployment == lender and each.writes):

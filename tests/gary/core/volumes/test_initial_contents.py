@@ -8,7 +8,8 @@ import pytest
 
 from gary.core.commands.deploy.warnings import failover_warnings
 from gary.core.commands.volumes.mounts.carry_over import former_sources, with_host_paths
-from gary.core.commands.volumes.mounts.initial_contents import Hosts, MountPlan, plan_initial_contents
+from gary.core.commands.volumes.mounts.hosts import Hosts, MountPlan
+from gary.core.commands.volumes.mounts.initial_contents import plan_initial_contents
 from gary.core.commands.volumes.mounts.path_search import PathSearchResult
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
@@ -59,7 +60,7 @@ def test_another_checkout_keeps_the_path_that_an_older_gary_has_deployed() -> No
 @pytest.mark.parametrize(("on_home_node", "undone"), [("file:1", ("file:2",)), ("file:2", ())])
 def test_a_rollback_undoes_only_what_the_deploy_has_done_to_a_file(on_home_node: str, undone: tuple[str, ...]) -> None:
     running = replace(after(MOUNT), volume_claims=claims(HomeRecord("a", "web/1", 0, 0, (MOUNT.source,), "a")))
-    spec = plan_initial_contents(
+    spec, _ = plan_initial_contents(
         running,
         shop(replace(MOUNT, imprint="file:2")),
         PathSearchResult(edited={"db": {"a": on_home_node}}),

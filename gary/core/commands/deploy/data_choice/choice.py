@@ -7,12 +7,13 @@ that a removed application has in another place there, such as replicated storag
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import NoReturn
 
 from gary.core.commands.deploy.data_choice.copies import Copy, Standing
 from gary.core.commands.node_names import listed
-from gary.core.commands.volumes.mounts.initial_contents import Hosts, MountPlan, StoreExport, shown_size
+from gary.core.commands.volumes.mounts.hosts import Hosts, MountPlan
+from gary.core.commands.volumes.mounts.initial_contents import shown_size
 from gary.core.commands.volumes.mounts.path_search import PathSearchResult
 from gary.core.deployments.volumes.claims import VolumeClaim
 from gary.core.volumes.path_search import OTHER
@@ -60,9 +61,37 @@ class Unit:
         return [(w, copy) for w, copy in self.pairs() if copy.is_current and copy.index == "1" and w in known]
 
 
+@dataclass(slots=True)
+class StoreExport:
+    """A removed application's group. ``kept``: see ``ExportData``. ``is_passed_over``: some of its data is not used."""
+
+    application: str
+    is_needed: bool = False
+    is_passed_over: bool = False
+    kept: set[str] = field(default_factory=set)
+
+
+@dataclass(slots=True)
+class Choice:
+    """What follows from the chosen data, besides its locations.
+
+    - ``paths``: what the hosts will have.
+    - ``details``: see ``Hosts``.
+    - ``exports``: the replicated groups that may have to be exported first, by ID.
+    - ``ends_groups``: hosts have copies of the application's earlier groups, and must learn which have ended.
+    - ``earlier_clock``: the highest clock in the records that hosts have kept from a removed deployment of this name.
+    """
+
+    paths: PathSearchResult
+    details: dict[tuple[str, NodeId], str] = field(default_factory=dict)
+    exports: dict[str, StoreExport] = field(default_factory=dict)
+    ends_groups: bool = False
+    earlier_clock: int = 0
+
+
 @dataclass(frozen=True, slots=True)
 class Chooser:
-    """Adds its decisions to ``plan``, and changes ``paths`` to what the hosts will have.
+    """Adds its decisions to ``plan`` and ``choice``.
 
     ``own``: see ``Findings``. ``clock`` is higher than that of each record of the application.
     """
@@ -74,7 +103,7 @@ class Chooser:
     clock: int
     is_confined: bool
     plan: MountPlan
-    paths: PathSearchResult
+    choice: Choice
 
     def decide(self, units: Sequence[Unit], labels: Sequence[str]) -> None:
         """``labels``: the user's choices. Raises ``CommandError``."""
@@ -94,7 +123,7 @@ class Chooser:
         """Return the label that was used, if any."""
         current = unit.current()
         for wanted, copy in unit.pairs():
-            self.plan.details[copy.name, copy.node] = self._details(copy)
+            self.choice.details[copy.name, copy.node] = self._details(copy)
             if copy.is_deployed and copy.is_apart and not unit.compose:
                 self._refuse_deployed(wanted, copy)
         if unit.compose:
@@ -183,10 +212,10 @@ class Chooser:
         self.plan.notes.append(note)
         self._locate(wanted, copy)
         if copy.name.startswith("/") and copy.index == "1":
-            self.paths.imprints.setdefault(copy.name, {})[copy.node] = TREE + OTHER
-            self.paths.lacking.get(copy.name, set()).discard(copy.node)
-            self.paths.used.add(copy.name)
-            self.paths.former |= {mount.beside: {copy.name}} if mount.beside else {}
+            self.choice.paths.imprints.setdefault(copy.name, {})[copy.node] = TREE + OTHER
+            self.choice.paths.lacking.get(copy.name, set()).discard(copy.node)
+            self.choice.paths.used.add(copy.name)
+            self.choice.paths.former |= {mount.beside: {copy.name}} if mount.beside else {}
 
     def _pass_over(self, wanted: Wanted, copy: Copy, chosen: Copy | None) -> None:
         """Keep ``copy`` out of use. The application's own replicated group must end, or it would continue."""
@@ -204,7 +233,7 @@ class Chooser:
 
     def _export(self, copy: Copy) -> StoreExport:
         assert copy.store is not None
-        return self.plan.exports.setdefault(copy.store.group, StoreExport(copy.store.application))
+        return self.choice.exports.setdefault(copy.store.group, StoreExport(copy.store.application))
 
     def _source(self, wanted: Wanted, copy: Copy) -> str:
         source = copy.name if wanted.mount.type is MountType.BIND else source_of(wanted.mount)

@@ -7,7 +7,7 @@ changed it since Gary last used it, and since the deploy that began to use the r
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 
 from gary.core.commands.deploy.data_choice.reports import Claim, DataReport, Ordinary, Stored
@@ -67,7 +67,7 @@ class Findings:
     """The hosts' answers about the data ``names``. ``own`` is the owner that stands for the application itself.
 
     ``gone``: the nodes that have left for good. ``unheard``: those that have data of the application, and no answer.
-    ``wall_s``: the Unix time of the search.
+    ``wall_s``: the Unix time of the survey. ``failed``: the errors of live hosts that may have a removed one's data.
     """
 
     names: Sequence[str]
@@ -76,6 +76,8 @@ class Findings:
     wall_s: float
     gone: Collection[NodeId] = ()
     unheard: Sequence[NodeId] = ()
+    failed: Mapping[NodeId, str] = field(default_factory=dict)
+    salt: str = ""
 
 
 def copies_of(found: Findings, names: Sequence[str], can_run: Callable[[NodeId], bool]) -> list[Copy]:

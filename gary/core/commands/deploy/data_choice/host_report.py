@@ -1,8 +1,8 @@
-"""One host's answer to a deploy's search: the data that it has under the sought names, and Gary's records of them.
+"""A host's answer to the part ``data`` of a survey: what it has under the sought names, and Gary's records of that.
 
-Any node may search, because any node may deploy. It learns the name of another application only if that is removed, and
-only by knowing the name of its data, or its service and its key in the file. A host that declines
-``foreign-resources`` reports nothing about other applications.
+The asking node learns the name of another application only if that is removed, and only by knowing the name of its
+data, or its service and its key in the file. A host that declines ``foreign-resources`` reports nothing about other
+applications.
 """
 
 from __future__ import annotations
@@ -16,14 +16,13 @@ from gary.core.commands.command import Command
 from gary.core.commands.deploy.data_choice.reports import (
     Anonymous,
     Claim,
+    DataQuestion,
     DataReport,
     Ordinary,
     Similar,
     Sought,
     Stored,
-    read_sought,
 )
-from gary.core.commands.member_engines import rejecting_invalid_arguments
 from gary.core.commands.node_interface import CommandedNode
 from gary.core.commands.volume_names import splits_of
 from gary.core.commands.volumes.mounts.path_search import index_by_suffix
@@ -36,6 +35,7 @@ from gary.core.io.snapshot_requests import OpenStore, anonymous_volumes_of
 from gary.core.replication.failover.records import LiveStage, SavedGroup, encode_record
 from gary.core.volumes.path_search import HashedPath, Search, salted_hash, trail
 from gary.model.identity import DeploymentId, index_of, service_of
+from gary.protocol.reading import read
 from gary.spec.host_data import is_within
 from gary.volumes.base import DataKind, DataMount
 from gary.volumes.replication.snapshots import Store
@@ -49,15 +49,15 @@ POLL_S: Final = 0.2
 
 
 async def answer(here: CommandedNode, command: Command) -> Fields:
-    with rejecting_invalid_arguments():
-        search = _Search(here, command["salt"], command["own"], read_sought(command["sought"]))
+    asked = read(DataQuestion, command["data"], "data", bounded=True)
+    search = _Search(here, command["salt"], command["except"], asked.sought)
     until = here.clock.now + BUSY_WAIT_S
     while search.is_busy():
         if here.clock.now > until:
-            return {"is_busy": True}
+            return asdict(DataReport(is_busy=True))
         await here.tasks.sleep(POLL_S)
-    report = await search.report(measures=command["measures"])
-    return asdict(replace(report, similar=tuple(await search.similar(set(command["similar"])))))
+    report = await search.report(measures=asked.measures)
+    return asdict(replace(report, similar=tuple(await search.similar(set(asked.similar)))))
 
 
 class _Search:

@@ -1,7 +1,6 @@
-"""The messages in which a deploy asks the hosts about data, and in which they answer.
+"""The question and the answer of the part ``data`` of a survey.
 
-A request has only salted hashes, so a host learns no name that it does not have itself (rule 2). In an answer, ``item``
-is a position in the request's list, and an ``owner`` is the salted hash of a deployment's ID.
+In an answer, ``item`` is a position in the question's list, and an ``owner`` is the salted hash of a deployment's ID.
 """
 
 from __future__ import annotations
@@ -10,7 +9,7 @@ from dataclasses import dataclass
 
 from gary.core.io.project_requests import DataUsage
 from gary.core.replication.failover.records import decode_record
-from gary.protocol.reading import read
+from gary.protocol.reading import Decoders
 
 EncodedRecord = list[object]
 
@@ -25,6 +24,15 @@ class Sought:
     word: str
     trail: tuple[str, ...]
     aliases: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class DataQuestion:
+    """``similar``: the words for ``Similar``. A host that ``measures`` adds the size and the age of the data."""
+
+    sought: tuple[Sought, ...]
+    similar: tuple[str, ...]
+    measures: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,11 +99,14 @@ class Similar:
 
 @dataclass(frozen=True, slots=True)
 class DataReport:
+    """A host that ``is_busy`` with an export of the data reports nothing else."""
+
     ordinary: tuple[Ordinary, ...] = ()
     claims: tuple[Claim, ...] = ()
     stored: tuple[Stored, ...] = ()
     anonymous: tuple[Anonymous, ...] = ()
     similar: tuple[Similar, ...] = ()
+    is_busy: bool = False
 
 
 def _record(value: object) -> object:
@@ -103,11 +114,4 @@ def _record(value: object) -> object:
     return value
 
 
-def read_sought(value: object) -> tuple[Sought, ...]:
-    """Raises ``SpecError``."""
-    return read(tuple[Sought, ...], value, "sought", bounded=True)
-
-
-def read_report(value: object) -> DataReport:
-    """Raises ``SpecError``."""
-    return read(DataReport, value, bounded=True, decoders={EncodedRecord: _record})
+DECODERS: Decoders = {EncodedRecord: _record}

@@ -1,72 +1,100 @@
-"""The steps of a deploy that has new data: ask all hosts about it, choose, and export what that needs."""
+"""Which new data a deploy asks the hosts about, what it makes of their answers, and the exports that follow."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from dataclasses import asdict, replace
+from collections.abc import Iterator, Mapping, Sequence
+from copy import deepcopy
+from dataclasses import replace
 from functools import partial
+from itertools import starmap
 from typing import TYPE_CHECKING, Final
 
 from gary.core.commands.command import Command
-from gary.core.commands.deploy.data_choice.choice import Chooser, Unit, Wanted
+from gary.core.commands.deploy.data_choice.choice import Choice, Chooser, Unit, Wanted
 from gary.core.commands.deploy.data_choice.copies import Copy, Findings, copies_of
-from gary.core.commands.deploy.data_choice.reports import DataReport, Sought, read_report
+from gary.core.commands.deploy.data_choice.reports import DECODERS, DataQuestion, DataReport, Sought
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.commands.peers import ask_each
+from gary.core.commands.survey import Replies, answers_in, ask_hosts
 from gary.core.commands.volume_names import splits_of
 from gary.core.commands.volumes.mounts.carry_over import is_plain_volume, new_data, newly_read_data
-from gary.core.commands.volumes.mounts.existing_data import can_run, replicas_by_services
-from gary.core.commands.volumes.mounts.initial_contents import Hosts, MountPlan
-from gary.core.commands.volumes.mounts.path_search import SALT_SIZE_BYTES, PathSearchResult
+from gary.core.commands.volumes.mounts.existing_data import replicas_by_services
+from gary.core.commands.volumes.mounts.hosts import Hosts, MountPlan
+from gary.core.commands.volumes.mounts.path_search import PathSearchResult
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.volumes.mount_places import place_of
 from gary.core.io.snapshot_requests import anonymous_volumes_of
 from gary.core.volumes.path_search import salted_hash, trail
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import Generation, NodeId, next_clock, service_of
-from gary.protocol import operations as ops
-from gary.spec import Mount, MountType, Spec, SpecError, has_home
+from gary.spec import Mount, MountType, Spec, has_home
 from gary.spec.host_data import FILE, host_path_of, is_anonymous, relative_path_suffix, source_of
 from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
     from gary.core.commands.deploy.take_over_plan import TakeOverPlan
 
-ANSWER_WAIT_S: Final = 12.0
 EXPORT_WAIT_S: Final = 15.0
 
 
-async def choose_data(
-    here: CommandedNode,
-    command: Command,
+def choose_data(
     state: State,
     spec: Spec,
-    hosts: Hosts,
+    units: Sequence[Unit],
+    found: Findings,
     paths: PathSearchResult,
-    take_over: TakeOverPlan | None,
+    hosts: Hosts,
+    command: Command,
     plan: MountPlan,
-) -> None:
-    """Add to ``plan`` which existing data the new mounts of ``spec`` get. Raises ``CommandError``."""
-    if not (units := [unit for unit in _units(state, spec, hosts, paths, take_over) if unit.copies]):
-        return
-    search, labels = _Search(here, command, spec, units), command["use_data"] or ()
-    found = await search.ask(sorted({*here.cluster.alive, here.node}), measures=False)
-    if labels or any(_needs_measuring(unit, found.own) for unit in _with_copies(units, found)):
-        having = [node for node, each in found.reports.items() if each.ordinary or each.stored or each.anonymous]
-        found = await search.ask(having, measures=True)
-    units, wall_s = _with_copies(units, found), here.clock.wall_s()
-    claims = [claim for report in found.reports.values() for claim in report.claims]
-    plan.earlier_clock = max((claim.since for claim in claims if claim.owner == found.own), default=0)
-    clock = next_clock(wall_s, plan.earlier_clock)
-    Chooser(spec.name, found.own, hosts, wall_s, clock, command.is_confined, plan, paths).decide(units, labels)
-    if plan.locations or take_over:
-        search.check_heard()
-        plan.ends_groups = any(each.owner == found.own for report in found.reports.values() for each in report.stored)
-    if state.spec is None and take_over is None:
-        plan.warnings += search.similar_data(units, is_dry_run=command.has_flag("dry_run"))
+) -> Choice:
+    """Add to ``plan`` which existing data the ``units`` get. No IO. Raises ``CommandError``."""
+    units, reports = _with_copies(units, found), found.reports.values()
+    earlier = max((each.since for report in reports for each in report.claims if each.owner == found.own), default=0)
+    choice, clock = Choice(deepcopy(paths), earlier_clock=earlier), next_clock(found.wall_s, earlier)
+    chooser = Chooser(spec.name, found.own, hosts, found.wall_s, clock, command.is_confined, plan, choice)
+    chooser.decide(units, command["use_data"] or ())
+    if plan.locations or (state.spec is None and command.has_flag("take_over")):
+        # A replicated group of the application on such a host would replace the chosen data.
+        for node in (each for each in hosts.owners if each in found.failed):
+            cause = f"{hosts.name(node)} has data of an earlier deploy, and cannot describe it: {found.failed[node]}"
+            hint = "nothing was changed; fix that, and try again"
+            raise CommandError(ErrorCode.UNAVAILABLE, f"cannot deploy {spec.name}: {cause}", hint)
+        choice.ends_groups = any(each.owner == found.own for report in reports for each in report.stored)
+    if state.spec is None and not command.has_flag("take_over"):
+        plan.warnings += _similar_data(spec.name, units, found, hosts, is_dry_run=command.has_flag("dry_run"))
         if any(copy.owner not in ("", found.own) for unit in units for _, copy in unit.current()):
             _report_anonymous(spec, plan)
-    plan.warnings += search.unsearched(hosts)
+    plan.warnings += [
+        f"cannot compare the data on {hosts.name(node)} with that on other hosts: {error}"
+        for node, error in found.failed.items()
+    ]
+    return choice
+
+
+def _similar_data(
+    application: str, units: Sequence[Unit], found: Findings, hosts: Hosts, *, is_dry_run: bool
+) -> Iterator[str]:
+    """Yield a warning for each mount that starts without the data that a removed application had in its place."""
+    new = {_key_of(found.salt, w): w for unit in units for w in unit.copies if w not in dict(unit.current())}
+    by_path = {salted_hash(found.salt, wanted.names[0]): wanted for wanted in new.values()}
+    first = "" if is_dry_run else f"run '{shell_command('gary remove {}', application)}', and then "
+    for node, report in sorted(found.reports.items()):
+        for each in report.similar:
+            if (nested := by_path.get(each.word)) and each.name not in found.names:
+                yield (
+                    f"{nested.service} mounts {nested.names[0]}, and may start without {each.name}, which a "
+                    f"removed application has left on {hosts.name(node)}; to use that data, "
+                    f"{first}mount exactly that path in the first deploy"
+                )
+            if (wanted := new.get(each.word)) is None or each.name in wanted.names:
+                continue
+            owner = f"the removed application {each.application}" if each.application else "a removed application"
+            fix = f"set 'name: {each.name}' on the volume {wanted.mount.source}"
+            fix = f"mount {each.name} at {wanted.mount.target}" if each.name.startswith("/") else fix
+            other = f", or deploy with {shell_command('--name {}', each.application)}" if each.application else ""
+            yield (
+                f"{wanted.service} starts without {each.name}, which {owner} has left on "
+                f"{hosts.name(node)}; to use that data, {first}{fix}{other}"
+            )
 
 
 def _report_anonymous(spec: Spec, plan: MountPlan) -> None:
@@ -78,19 +106,21 @@ def _report_anonymous(spec: Spec, plan: MountPlan) -> None:
     )
 
 
-async def export_chosen(here: CommandedNode, application: str, plan: MountPlan) -> None:
-    """Carry out the exports of ``plan``. They continue if that takes too long for one command."""
+async def export_chosen(here: CommandedNode, application: str, choice: Choice) -> list[str]:
+    """Carry out the exports of ``choice``, and return notes. They continue if that takes too long for one command."""
     from gary.core.commands.replication.export_data import announce_ends, export_group
 
-    async def export_all() -> None:
+    async def export_all() -> list[str]:
+        notes = []
         # An export renames what is in its place, so the chosen data goes last.
-        for group, export in sorted(plan.exports.items(), key=lambda each: not each[1].is_passed_over):
+        for group, export in sorted(choice.exports.items(), key=lambda each: not each[1].is_passed_over):
             if export.is_needed:
-                plan.notes += await export_group(here, export.application, group, export.kept)
-        if plan.ends_groups:
+                notes += await export_group(here, export.application, group, export.kept)
+        if choice.ends_groups:
             await announce_ends(here, application)
+        return notes
 
-    await here.tasks.timeout(here.tasks.shield(export_all()), EXPORT_WAIT_S, _still_exporting(application))
+    return await here.tasks.timeout(here.tasks.shield(export_all()), EXPORT_WAIT_S, _still_exporting(application))
 
 
 def _still_exporting(application: str) -> CommandError:
@@ -99,10 +129,10 @@ def _still_exporting(application: str) -> CommandError:
     return CommandError(ErrorCode.CONFLICT, message, "the export continues; run the command again", {"removed": True})
 
 
-def _units(
+def units_of(
     state: State, spec: Spec, hosts: Hosts, paths: PathSearchResult, take_over: TakeOverPlan | None
 ) -> Iterator[Unit]:
-    """Yield the units, without their copies."""
+    """Yield the units that have new data, without their copies."""
     coming = replace(state, specs={Generation("", 0, "0"): spec}, groups=())
     together = [{service_of(slot) for slot in groups[0]} for groups in replicas_by_services(coming)]
     tied = set[str]().union(*together)
@@ -126,7 +156,8 @@ def _units(
                 mount = Mount(MountType.VOLUME, "", target)
                 wanted.setdefault(name, Wanted(service_of(slot), mount, (name,), anonymous_volumes_of(slot)))
         compose = take_over.node if take_over and slots else ""
-        yield Unit(dict.fromkeys(wanted.values(), ()), partial(can_run, services, hosts=hosts), compose)
+        if wanted:
+            yield Unit(dict.fromkeys(wanted.values(), ()), partial(hosts.can_run, services), compose)
 
 
 def _with_copies(units: Sequence[Unit], found: Findings) -> list[Unit]:
@@ -149,41 +180,58 @@ def _needs_measuring(unit: Unit, own: str) -> bool:
     return len(places) > 1 or any(copy.owner not in ("", own) for _, copy in unit.pairs())
 
 
-class _Search:
-    def __init__(self, here: CommandedNode, command: Command, spec: Spec, units: Sequence[Unit]) -> None:
-        self._node = here
-        self._is_confined = command.is_confined
-        self._application = spec.name
-        self._id = here.enrolment.id_of(spec.name)
-        self._salt = here.random_hex(SALT_SIZE_BYTES)
-        self._wanted = {name: wanted for unit in units for wanted in unit.copies for name in wanted.names}
-        self._reports: dict[NodeId, DataReport] = {}
-        self._errors: dict[NodeId, str] = {}
+def _key_of(salt: str, wanted: Wanted) -> str:
+    key = relative_path_suffix(wanted.mount) if wanted.mount.beside else ""
+    return salted_hash(salt, wanted.service + (key or f":{wanted.mount.source}"))
 
-    async def ask(self, nodes: Sequence[NodeId], *, measures: bool) -> Findings:
-        """Return all answers so far. A host that fails to measure keeps its earlier one. Raises ``CommandError``."""
-        here, own = self._node, salted_hash(self._salt, self._id)
-        arguments = {
-            "salt": self._salt,
-            "own": own,
-            "sought": [asdict(self._sought(name, wanted)) for name, wanted in self._wanted.items()],
-            "similar": [] if self._is_confined else sorted(set(map(self._key_of, self._wanted.values()))),
-            "measures": measures,
+
+class DataSearch:
+    """The part ``data`` of one survey, with the questions that only its answers can raise."""
+
+    def __init__(self, here: CommandedNode, command: Command, application: str, salt: str) -> None:
+        self._node = here
+        self._command = command
+        self._application = application
+        self._id = here.enrolment.id_of(application)
+        self._salt = salt
+        self._wanted: dict[str, Wanted] = {}
+
+    def question(self, units: Sequence[Unit], *, measures: bool = False) -> DataQuestion:
+        self._wanted |= {name: wanted for unit in units for wanted in unit.copies for name in wanted.names}
+        similar = () if self._command.is_confined else {_key_of(self._salt, each) for each in self._wanted.values()}
+        return DataQuestion(tuple(starmap(self._sought, self._wanted.items())), tuple(sorted(similar)), measures)
+
+    async def findings(self, replies: Replies, units: Sequence[Unit]) -> Findings:
+        """``units`` are those that follow from the part ``paths`` of ``replies``. Raises ``CommandError``.
+
+        All hosts are asked again if a removed deployment had a mount at another path. Those with data are asked to
+        measure it if there is something to compare. One that fails to do so keeps its earlier answer.
+        """
+        here, id, salt = self._node, self._id, self._salt
+        if any(name not in self._wanted for unit in units for wanted in unit.copies for name in wanted.names):
+            replies = await ask_hosts(here, replies, id, salt, {"data": self.question(units)})
+        found = self._read(replies, {})
+        if self._command["use_data"] or any(_needs_measuring(unit, found.own) for unit in _with_copies(units, found)):
+            having = [node for node, each in found.reports.items() if each.ordinary or each.stored or each.anonymous]
+            measured = await ask_hosts(here, having, id, salt, {"data": self.question(units, measures=True)})
+            found = self._read({**replies, **measured}, found.reports)
+        return found
+
+    def _read(self, replies: Replies, earlier: Mapping[NodeId, DataReport]) -> Findings:
+        cluster, own = self._node.cluster, salted_hash(self._salt, self._id)
+        answers, errors = answers_in(replies, "data", DataReport, DECODERS)
+        if any(report.is_busy for report in answers.values()):
+            raise _still_exporting(self._application)
+        reports = {**earlier, **{node: self._permitted(report, own) for node, report in answers.items()}}
+        gone, owners = cluster.left | cluster.expelled, cluster.owners(self._id)
+        have_homes = owners or self._node.retained_data.of(self._id)
+        unheard = [node for node in owners if node not in reports and node not in gone]
+        failed = {
+            node: error
+            for node, error in errors.items()
+            if node not in reports and (have_homes or ((its := cluster.profile(node)) and its.keeps))
         }
-        for node, reply in (await ask_each(here, nodes, ops.SEARCH_DATA, arguments, ANSWER_WAIT_S)).items():
-            if isinstance(reply, CommandError):
-                self._errors[node] = reply.message
-            elif reply.get("is_busy"):
-                raise _still_exporting(self._application)
-            else:
-                try:
-                    self._reports[node] = self._permitted(read_report(reply), own)
-                except SpecError as error:
-                    self._errors[node] = f"invalid reply: {error}"
-        unheard = [node for node in here.cluster.owners(self._id) if node not in self._reports]
-        gone = here.cluster.left | here.cluster.expelled
-        unheard = [node for node in unheard if node not in gone]
-        return Findings(list(self._wanted), own, self._reports, here.clock.wall_s(), gone, unheard)
+        return Findings(list(self._wanted), own, reports, self._node.clock.wall_s(), gone, unheard, failed, self._salt)
 
     def _sought(self, name: str, wanted: Wanted) -> Sought:
         is_path = name.startswith("/")
@@ -194,52 +242,9 @@ class _Search:
         hashes = tuple(salted_hash(self._salt, alias) for alias in dict.fromkeys(aliases))
         return Sought(salted_hash(self._salt, name), trail(self._salt, name) if is_path else (), hashes)
 
-    def _key_of(self, wanted: Wanted) -> str:
-        mount = wanted.mount
-        key = relative_path_suffix(mount) if mount.beside else ""
-        return salted_hash(self._salt, wanted.service + (key or f":{mount.source}"))
-
     def _permitted(self, report: DataReport, own: str) -> DataReport:
         """A key with the role deploy neither gets the data of another application nor learns of it."""
-        claims = (each for each in report.claims if each.owner == own or not self._is_confined)
-        stored = (each for each in report.stored if each.owner == own or not self._is_confined)
+        claims = (each for each in report.claims if each.owner == own or not self._command.is_confined)
+        stored = (each for each in report.stored if each.owner == own or not self._command.is_confined)
         named = (replace(each, application=self._application) if each.owner == own else each for each in stored)
         return replace(report, claims=tuple(claims), stored=tuple(named))
-
-    def check_heard(self) -> None:
-        """Raise if a live host may have a replicated group of the application, which would replace the chosen data."""
-        cluster = self._node.cluster
-        for node in (each for each in cluster.owners(self._id) if each in self._errors and each not in self._reports):
-            cause = f"{cluster.display_name(node)} has data of an earlier deploy, and cannot describe it"
-            message = f"cannot deploy {self._application}: {cause}: {self._errors[node]}"
-            raise CommandError(ErrorCode.UNAVAILABLE, message, "nothing was changed; fix that, and try again")
-
-    def unsearched(self, hosts: Hosts) -> Iterator[str]:
-        """Yield a warning for each live host that has not answered, if a removed application's data may matter."""
-        for node in sorted(self._errors.keys() - self._reports.keys()):
-            if hosts.have_homes or ((profile := self._node.cluster.profile(node)) and profile.keeps):
-                yield f"cannot compare the data on {hosts.name(node)} with that on other hosts: {self._errors[node]}"
-
-    def similar_data(self, units: Sequence[Unit], *, is_dry_run: bool) -> Iterator[str]:
-        """Yield a warning for each mount that starts without the data that a removed application had in its place."""
-        new = {self._key_of(w): w for unit in units for w in unit.copies if w not in dict(unit.current())}
-        by_path = {salted_hash(self._salt, wanted.names[0]): wanted for wanted in new.values()}
-        first = "" if is_dry_run else f"run '{shell_command('gary remove {}', self._application)}', and then "
-        for node, report in sorted(self._reports.items()):
-            for each in report.similar:
-                if (nested := by_path.get(each.word)) and each.name not in self._wanted:
-                    yield (
-                        f"{nested.service} mounts {nested.names[0]}, and may start without {each.name}, which a "
-                        f"removed application has left on {self._node.cluster.display_name(node)}; to use that data, "
-                        f"{first}mount exactly that path in the first deploy"
-                    )
-                if (wanted := new.get(each.word)) is None or each.name in wanted.names:
-                    continue
-                owner = f"the removed application {each.application}" if each.application else "a removed application"
-                fix = f"set 'name: {each.name}' on the volume {wanted.mount.source}"
-                fix = f"mount {each.name} at {wanted.mount.target}" if each.name.startswith("/") else fix
-                other = f", or deploy with {shell_command('--name {}', each.application)}" if each.application else ""
-                yield (
-                    f"{wanted.service} starts without {each.name}, which {owner} has left on "
-                    f"{self._node.cluster.display_name(node)}; to use that data, {first}{fix}{other}"
-                )

@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 
 from gary import spec as specs
+from gary.core.commands.node_names import listed
 from gary.core.deployments.documents.promises import PromiseState
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.volumes.data_places import stored_data
@@ -16,8 +17,10 @@ from gary.model.identity import NodeId, Slot, service_of
 from gary.runtime.base import volume_name
 from gary.spec import Mode, Mount, MountType, Service, Spec
 from gary.spec.derived import derived
+from gary.spec.files import shown_path
 from gary.spec.host_data import (
     EMPTY,
+    TREE,
     has_initial_contents,
     is_anonymous,
     is_within,
@@ -78,6 +81,10 @@ def services_with_new_data(state: State, spec: Spec) -> list[Service]:
         for service in spec.services
         if new_data(state, service) or (service.name not in state.services and any(map(is_anonymous, service.mounts)))
     ]
+
+
+def has_new_data(state: State, spec: Spec) -> bool:
+    return bool(services_with_new_data(state, spec)) or any(newly_read_data(state, spec, s) for s in spec.services)
 
 
 def writes(service: Service, path: str) -> bool:
@@ -208,6 +215,35 @@ def with_host_paths(state: State, spec: Spec, completed: Callable[[Spec], Spec])
     return replace(spec, services=tuple(services))
 
 
+def report_host_paths(state: State, given: Spec, spec: Spec) -> tuple[list[str], list[str], list[str]]:
+    """Compare the user's spec ``given`` with the result of ``with_host_paths``.
+
+    Return the relative paths that no service uploads, notes about host paths that stay, and warnings about the others.
+    """
+    going = _relative_mounts(spec)
+    staying = sorted({path for _, path in _relative_mounts(given) - going})
+    paths = listed([shown_path(path) for path in staying])
+    notes = [f"each host keeps using its own {paths} until the service is changed in some other way"] if staying else []
+    read = {
+        (name, mount.target): mount.source
+        for name, service in state.services.items()
+        for mount in service.mounts
+        if mount.type is MountType.BIND and mount.read_only and mount.payload is None
+    }
+    warnings = [
+        f"{service.name} now reads your uploaded {shown_path(mount.beside)} instead of the files on its host; to keep "
+        f"using the host's files, mount {source}"
+        for service in spec.services
+        for mount in service.mounts
+        if mount.read_only and mount.payload and (source := read.get((service.name, mount.target)))
+    ]
+    return sorted(set(staying) - {path for _, path in going}), notes, warnings
+
+
+def _relative_mounts(spec: Spec) -> set[tuple[str, str]]:
+    return {(service.name, mount.beside) for service in spec.services for mount in service.mounts if mount.beside}
+
+
 def _has_only_failed(state: State, service: str) -> bool:
     """Whether the current version of the service has failed and has never been healthy.
 
@@ -231,3 +267,8 @@ def with_mounts(spec: Spec, change: Callable[[Service, Mount], Mount]) -> Spec:
 
 def _is_of_host(mount: Mount) -> bool:
     return mount.type is MountType.BIND and not mount.beside
+
+
+def is_unpacked(mount: Mount) -> bool:
+    """Whether the client only asks what it must pack. Hosts compare nothing until they know the archive's size."""
+    return mount.payload is None and mount.imprint.startswith(TREE)

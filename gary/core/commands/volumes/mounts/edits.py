@@ -55,10 +55,14 @@ class Obstacle(StrEnum):
 
 @dataclass(slots=True)
 class EditPlan:
-    """``kept``: the paths whose edits some host may not get. ``updated``: those whose edits the hosts are to apply."""
+    """``kept``: the paths whose edits some host may not get. ``updated``: those whose edits the hosts are to apply.
+
+    ``needless``: those that the client can skip uploading.
+    """
 
     kept: list[str] = field(default_factory=list)
     updated: list[str] = field(default_factory=list)
+    needless: set[str] = field(default_factory=set)
 
 
 def edited_mounts(old: Spec | None, spec: Spec) -> list[Mount]:

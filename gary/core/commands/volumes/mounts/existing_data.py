@@ -6,15 +6,16 @@ from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import replace
 from itertools import product
 from posixpath import normpath
+from typing import Final
 
 from gary.core.commands.node_names import listed
 from gary.core.commands.volumes.mounts.carry_over import is_plain_volume, only_read_volumes, services_with_new_data
-from gary.core.commands.volumes.mounts.initial_contents import Hosts, MountPlan
+from gary.core.commands.volumes.mounts.hosts import Hosts, MountPlan
 from gary.core.commands.volumes.mounts.path_search import PathSearchResult
 from gary.core.commands.volumes.mounts.project_search import ProjectSearch
 from gary.core.deployments.containers.take_over import anonymous_volumes
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.scheduling.placement import is_suitable, objection, requirement
+from gary.core.deployments.scheduling.placement import objection, requirement
 from gary.core.deployments.volumes.data_places import assigned_node, stored_data, volume_nodes
 from gary.core.deployments.volumes.home_nodes import group_of, home_of, slots_on_same_host
 from gary.model.errors import CommandError, ErrorCode
@@ -25,6 +26,10 @@ from gary.spec import Mount, MountType, Service, Spec
 from gary.spec.files import shown_path
 from gary.spec.host_data import EMPTY, host_path_of, is_anonymous, is_network_volume, written_data
 from gary.text.shell_commands import shell_command
+
+_IF_NO_DATA: Final = (
+    "; if it only reads there, add ':ro'; if all hosts share the files, list the path in x-gary.same_everywhere"
+)
 
 
 def check_no_other_instance(
@@ -40,7 +45,7 @@ def check_no_other_instance(
                 continue
             shared = container.shared_with(spec.name, written_data(service))
             # On another host, the same name or path is other data.
-            if can_run((service,), node, hosts) or any(map(is_network_volume, shared)):
+            if hosts.can_run((service,), node) or any(map(is_network_volume, shared)):
                 raise _instance_error(spec.name, container, hosts.name(node), shared[0])
 
 
@@ -81,16 +86,7 @@ def place_at_existing_volumes(state: State, spec: Spec, search: ProjectSearch, h
         names = sorted({name for service in services for name in _volumes(spec.name, service)} & having.keys())
         if not names:
             continue
-        nodes = sorted({node for name in names for node in having[name]})
-        free = [group for group in groups if not _is_placed(coming, group)]
-        eligible = [node for node in nodes if free and can_run(services, node, hosts)]
-        if len(eligible) > len(free):
-            raise _ambiguity_error(
-                spec.name, services[0], {name: having[name] for name in names}, eligible, hosts, plan
-            )
-        for group, node in zip(free, eligible, strict=False):
-            plan.homes |= {slot: node for slot in group if coming.data.has_data(slot)}
-        used = planned_nodes(coming, groups, plan)
+        used = _place(coming, groups, {name: having[name] for name in names}, hosts, plan)
         for name in names:
             _report_volume(spec.name, name, having[name], used, services[0], hosts, plan)
 
@@ -110,21 +106,42 @@ def place_at_existing_directories(
         }
         for group, path in product(groups, sorted(absolute & known)):
             _check_one_copy(state, services, group, path, hosts)
-        nodes = sorted({node for nodes in having.values() for node in nodes if can_run(services, node, hosts)})
-        free = [group for group in groups if plan.homes.keys().isdisjoint(group) and not _is_placed(coming, group)]
         if hosts.have_homes:
             continue
-        if free and len(nodes) > len(free):
-            error = _ambiguity_error(spec.name, services[0], having, nodes, hosts, plan)
-            hint = f"{error.hint}; if it only reads there, add ':ro'; if all hosts share the files, list the path in "
-            raise CommandError(error.code, error.message, hint + "x-gary.same_everywhere")
-        for group, node in zip(free, nodes, strict=False):
-            plan.homes |= {slot: node for slot in group if coming.data.has_data(slot)}
         # A container does not start where its path is missing, but it does on an empty directory.
-        used = planned_nodes(coming, groups, plan) or {node for node in hosts.rooms if can_run(services, node, hosts)}
+        used = _place(coming, groups, having, hosts, plan, _IF_NO_DATA)
+        used = used or {node for node in hosts.rooms if hosts.can_run(services, node)}
         for path in (path for path, others in having.items() if others and used.isdisjoint(others)):
             if not used.isdisjoint(found.imprints[path]):
                 _check_may_run_elsewhere(spec.name, path, having[path], services[0], hosts)
+
+
+def _place(
+    coming: State,
+    groups: Sequence[Sequence[Slot]],
+    having: Mapping[str, Sequence[NodeId]],
+    hosts: Hosts,
+    plan: MountPlan,
+    other_fix: str = "",
+) -> set[NodeId]:
+    """Give each host that has some of the data one of the free ``groups``, and return ``planned_nodes``.
+
+    Raises ``CommandError`` if there are more such hosts than groups.
+    """
+    services = [coming.services[service_of(slot)] for slot in groups[0]]
+    free = [group for group in groups if plan.homes.keys().isdisjoint(group) and not _is_placed(coming, group)]
+    eligible = sorted({node for nodes in having.values() for node in nodes if hosts.can_run(services, node)})
+    if free and len(eligible) > len(free):
+        copies = sorted((hosts.name(node), name, node) for name, nodes in having.items() for node in nodes)
+        places = "; ".join(f"{name} on {host}{hosts.details.get((name, node), '')}" for host, name, node in copies)
+        message = f"cannot deploy {coming.name}: several hosts have data of {services[0].name}: {places}"
+        hint = f"{_how_to_choose(services[0])}, which you can remove after that deploy"
+        if all(hosts.details.get((name, node)) for _, name, node in copies if node in eligible):
+            hint += ", or with --use-data HOST; the other data is kept"
+        raise CommandError(ErrorCode.CONFLICT, message, hint + other_fix)
+    for group, node in zip(free, eligible, strict=False):
+        plan.homes |= {slot: node for slot in group if coming.data.has_data(slot)}
+    return planned_nodes(coming, groups, plan)
 
 
 def planned_nodes(state: State, groups: Sequence[Sequence[Slot]], plan: MountPlan) -> set[NodeId]:
@@ -151,7 +168,7 @@ def _check_one_copy(state: State, services: Sequence[Service], group: Sequence[S
         return path in before.same_everywhere and any(m.source == path and not m.read_only for m in before.mounts)
 
     running = {promise.node for slot in filter(has_own, group) for promise in state.active_promises.get(slot, ())[:1]}
-    if len(nodes := [node for node in running if can_run(services, node, hosts)]) > 1:
+    if len(nodes := [node for node in running if hosts.can_run(services, node)]) > 1:
         message = f"cannot deploy {state.name}: its services have written {path} on {hosts.named(nodes)}"
         hint = f"{_how_to_choose(services[0])}; if all hosts share the files, list the path in x-gary.same_everywhere"
         raise CommandError(ErrorCode.CONFLICT, message, hint)
@@ -185,34 +202,12 @@ def _is_placed(state: State, group: Sequence[Slot]) -> bool:
     )
 
 
-def can_run(services: Iterable[Service], node: NodeId, hosts: Hosts) -> bool:
-    room = hosts.rooms.get(node)
-    return room is None or all(is_suitable(service, room, is_running_there=True) for service in services)
-
-
 def why_apart(services: Sequence[Service], nodes: Iterable[NodeId], hosts: Hosts) -> str:
     """Say why ``services`` will not run on ``nodes``, which have their data."""
     for service, node in product(services, nodes):
         if (room := hosts.rooms.get(node)) and (reason := objection(requirement(service), room)):
             return f"{service.name} cannot run on {hosts.name(node)}: {reason}"
     return f"the constraints or other data of {services[0].name} keep it away"
-
-
-def _ambiguity_error(
-    application: str,
-    service: Service,
-    having: Mapping[str, Sequence[NodeId]],
-    eligible: Sequence[NodeId],
-    hosts: Hosts,
-    plan: MountPlan,
-) -> CommandError:
-    copies = sorted((hosts.name(node), name, node) for name, nodes in having.items() for node in nodes)
-    places = "; ".join(f"{name} on {host}{plan.details.get((name, node), '')}" for host, name, node in copies)
-    message = f"cannot deploy {application}: several hosts have data of {service.name}: {places}"
-    hint = f"{_how_to_choose(service)}, which you can remove after that deploy"
-    if all(plan.details.get((name, node)) for _, name, node in copies if node in eligible):
-        hint += ", or with --use-data HOST; the other data is kept"
-    return CommandError(ErrorCode.CONFLICT, message, hint)
 
 
 def _report_volume(
@@ -292,7 +287,7 @@ def _targets_left_behind(application: str, container: OtherContainer, service: S
 def report_unasked(spec: Spec, search: ProjectSearch, hosts: Hosts, plan: MountPlan) -> None:
     by_reason: dict[str, list[NodeId]] = {}
     for node, reason in search.unasked.items():
-        if any(can_run((service,), node, hosts) for service in spec.services):
+        if any(hosts.can_run((service,), node) for service in spec.services):
             by_reason.setdefault(reason, []).append(node)
     plan.warnings += [
         f"cannot check for existing volumes and containers of {spec.name} on {hosts.named(nodes)} ({reason})"

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
-from gary.core.commands.volumes.mounts.initial_contents import Hosts, MountPlan
+from gary.core.commands.volumes.mounts.hosts import Hosts, MountPlan
 from gary.core.commands.volumes.mounts.path_search import PathSearchResult
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.replication.replicated_groups import GroupSpec, replicated_groups

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
 from gary.core.commands.node_names import listed
-from gary.core.commands.volumes.mounts.initial_contents import Hosts, MountPlan
+from gary.core.commands.volumes.mounts.hosts import Hosts, MountPlan
 from gary.core.commands.volumes.mounts.path_search import PathSearchResult
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.placement import is_suitable

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 
 from gary.core.commands.node_names import listed
 from gary.core.commands.volumes.mounts.carry_over import (
+    is_unpacked,
     likeliest_source,
     slots_writing,
     with_mounts,
@@ -15,98 +16,20 @@ from gary.core.commands.volumes.mounts.carry_over import (
     writes,
 )
 from gary.core.commands.volumes.mounts.edits import EditPlan, choose_version
+from gary.core.commands.volumes.mounts.hosts import Hosts, MountPlan
 from gary.core.commands.volumes.mounts.path_search import PathSearchResult
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.placement import after, is_suitable, refusal, requirement
-from gary.core.deployments.volumes.claims import VolumeClaim
 from gary.core.deployments.volumes.data_places import all_copies, assigned_node
 from gary.core.deployments.volumes.home_nodes import group_of, home_of, slots_on_same_host
 from gary.core.host.resources import AvailableResources
 from gary.core.volumes.path_search import OTHER
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import Generation, NodeId, Slot, service_of
-from gary.spec import Mount, MountType, Service, Spec
+from gary.spec import Mount, Service, Spec
 from gary.spec.files import shown_path
 from gary.spec.host_data import EMPTY, FILE, TREE, UNKNOWN, code_paths, has_initial_contents
 from gary.spec.path_index import PathIndex
-
-
-@dataclass(frozen=True, slots=True)
-class Hosts:
-    """The cluster's hosts, as needed to plan the bind mounts of a deploy.
-
-    - ``rooms``: the free capacity of each live host.
-    - ``away``: the unreachable hosts.
-    - ``client_node``: the host on which the user ran the command, if known.
-    - ``have_homes``: some hosts have data of an earlier deployment with this name, and will report its slots.
-    - ``other_rooms``: the last known capacity, if any, of hosts that are unreachable or have not advertised yet.
-    - ``allows_new_data``: the user lets services start without data that other hosts have.
-    """
-
-    rooms: Mapping[NodeId, AvailableResources]
-    name: Callable[[NodeId], str]
-    away: Sequence[NodeId] = ()
-    client_node: NodeId = ""
-    have_homes: bool = False
-    other_rooms: Mapping[NodeId, AvailableResources | None] = field(default_factory=dict)
-    allows_new_data: bool = False
-
-    def named(self, nodes: Sequence[NodeId]) -> str:
-        return listed(sorted(map(self.name, nodes)))
-
-    def check_may_start_without(self, application: str, cause: str, fix: str) -> None:
-        """Raise ``CommandError`` unless new data is allowed. ``fix`` says how to use the data that ``cause`` names."""
-        if not self.allows_new_data:
-            hint = f"to use that data, {fix}; to start without it, add --new-data, which deletes nothing"
-            raise CommandError(ErrorCode.CONFLICT, f"cannot deploy {application}: {cause}", hint)
-
-
-@dataclass(slots=True)
-class StoreExport:
-    """A removed application's group. ``kept``: see ``ExportData``. ``is_passed_over``: some of its data is not used."""
-
-    application: str
-    is_needed: bool = False
-    is_passed_over: bool = False
-    kept: set[str] = field(default_factory=set)
-
-
-@dataclass(slots=True)
-class MountPlan:
-    """The plan for the bind mounts of a deploy, with notes and warnings for the user.
-
-    - ``adopted``: the slots that get anonymous volumes in a take-over.
-    - ``homes``: the slots that must start on a host that already has their paths.
-    - ``host_paths``: the relative bind mounts that are not uploaded, and stay plain host paths for all services.
-    - ``absent_paths``: see ``absent_paths``.
-    - ``needless``: the writable mounts that the client can skip uploading.
-    - ``edits``: what becomes of the user's edits of those that are already deployed.
-    - ``waiting``: the services that cannot fail over as their file asks.
-    - ``read_volumes``: the only host that has each of these volumes, which the services only read.
-    - ``locations``: the data that was chosen over the records of earlier deploys.
-    - ``loans``: the data that other applications write. It becomes part of ``locations`` once the mounts are planned.
-    - ``exports``: the replicated groups that may have to be exported first, by ID.
-    - ``ends_groups``: hosts have copies of the application's earlier groups, and must learn which have ended.
-    - ``details``: the size and age of each volume or path on each node, for messages.
-    - ``earlier_clock``: the highest clock in the records that hosts have kept from a removed deployment of this name.
-    """
-
-    homes: dict[Slot, NodeId] = field(default_factory=dict)
-    notes: list[str] = field(default_factory=list)
-    warnings: list[str] = field(default_factory=list)
-    adopted: list[Slot] = field(default_factory=list)
-    host_paths: list[str] = field(default_factory=list)
-    absent_paths: list[str] = field(default_factory=list)
-    needless: list[str] = field(default_factory=list)
-    edits: EditPlan = field(default_factory=EditPlan)
-    waiting: set[str] = field(default_factory=set)
-    read_volumes: dict[str, NodeId] = field(default_factory=dict)
-    locations: list[VolumeClaim] = field(default_factory=list)
-    loans: list[VolumeClaim] = field(default_factory=list)
-    exports: dict[str, StoreExport] = field(default_factory=dict)
-    ends_groups: bool = False
-    earlier_clock: int = 0
-    details: dict[tuple[str, NodeId], str] = field(default_factory=dict)
 
 
 def relative_mounts_to_search(old: Spec | None, spec: Spec) -> list[Mount]:
@@ -133,12 +56,14 @@ def with_uploads(spec: Spec, chosen: Mapping[str, Mount]) -> Spec:
     return with_mounts(spec, with_seed)
 
 
-def plan_initial_contents(state: State, spec: Spec, found: PathSearchResult, hosts: Hosts, plan: MountPlan) -> Spec:
+def plan_initial_contents(
+    state: State, spec: Spec, found: PathSearchResult, hosts: Hosts, plan: MountPlan, taken_over: Iterable[str] = ()
+) -> tuple[Spec, EditPlan]:
     """Choose the initial contents of each writable relative bind mount, add to ``plan``, and return the spec to deploy.
 
-    Raises ``CommandError`` if a service might start without data that exists.
+    ``taken_over``: the paths that Compose has. Raises ``CommandError`` if a service might start without existing data.
     """
-    known = writable_relative_mounts(state.spec)
+    known, edits = writable_relative_mounts(state.spec), EditPlan(needless=set(taken_over))
     fresh = {path: mount for path, mount in writable_relative_mounts(spec).items() if path not in known}
     former = {
         path: likeliest_source(mount, found.former[path]) for path, mount in fresh.items() if path in found.former
@@ -148,12 +73,12 @@ def plan_initial_contents(state: State, spec: Spec, found: PathSearchResult, hos
     for path in sorted(chosen.keys() & known.keys()):
         before, mount, seen = known[path], chosen[path], found.edited.get(path)
         chosen[path], notes = choose_version(
-            state, before, mount, seen, hosts.client_node, hosts.name, plan.edits, is_code=path in code
+            state, before, mount, seen, hosts.client_node, hosts.name, edits, is_code=path in code
         )
         plan.notes += notes
         # While the deployment is failing, unchanged contents are uploaded again, since all copies may have been lost.
         if chosen[path] is before and not (state.is_failing and before.imprint == mount.imprint):
-            plan.needless = sorted({*plan.needless, path})
+            edits.needless.add(path)
     chosen |= {path: _with_replaced(state, chosen[path], found, hosts) for path in fresh}
     spec = with_uploads(spec, chosen)
     if fresh:
@@ -161,41 +86,16 @@ def plan_initial_contents(state: State, spec: Spec, found: PathSearchResult, hos
         _check_all_hosts_replied(spec, fresh, found, hosts)
         if not hosts.have_homes:
             given, plan.homes = plan.homes, _choose_home_nodes(coming, fresh, found, hosts, plan.homes)
-            for path in sorted(fresh.keys() - found.former.keys() - set(plan.needless)):
+            for path in sorted(fresh.keys() - found.former.keys() - edits.needless):
                 _check_one_choice(coming, chosen[path], found, hosts, plan, plan.homes.keys() - given.keys())
         for path in sorted(fresh):
-            _report_new_mount(coming, chosen[path], found, hosts, plan)
+            _report_new_mount(coming, chosen[path], found, hosts, plan, edits)
         if hosts.away:
             paths = listed([shown_path(path) for path in sorted(fresh)])
             plan.warnings.append(
                 f"cannot check for existing data at {paths} on {hosts.named(hosts.away)} (unreachable)"
             )
-    return spec
-
-
-def report_host_paths(state: State, given: Spec, spec: Spec, plan: MountPlan) -> None:
-    """Add notes to ``plan`` about bind mounts that stay plain host paths, and warnings about ones that become uploads.
-
-    ``given`` is the spec that the user sent, and ``spec`` is the one that will be deployed.
-    """
-    going = _relative_mounts(spec)
-    if staying := sorted({path for _, path in _relative_mounts(given) - going}):
-        paths = listed([shown_path(path) for path in staying])
-        plan.notes.append(f"each host keeps using its own {paths} until the service is changed in some other way")
-    plan.host_paths = sorted(set(staying) - {path for _, path in going})
-    read = {
-        (name, mount.target): mount.source
-        for name, service in state.services.items()
-        for mount in service.mounts
-        if mount.type is MountType.BIND and mount.read_only and mount.payload is None
-    }
-    plan.warnings += [
-        f"{service.name} now reads your uploaded {shown_path(mount.beside)} instead of the files on its host; to keep "
-        f"using the host's files, mount {source}"
-        for service in spec.services
-        for mount in service.mounts
-        if mount.read_only and mount.payload and (source := read.get((service.name, mount.target)))
-    ]
+    return spec, edits
 
 
 def absent_paths(state: State, spec: Spec, found: PathSearchResult) -> list[str]:
@@ -214,10 +114,6 @@ def absent_paths(state: State, spec: Spec, found: PathSearchResult) -> list[str]
             if mount.source in creatable or (service.name, mount.target) in uploaded
         }
     )
-
-
-def _relative_mounts(spec: Spec) -> set[tuple[str, str]]:
-    return {(service.name, mount.beside) for service in spec.services for mount in service.mounts if mount.beside}
 
 
 def _with_replaced(state: State, mount: Mount, found: PathSearchResult, hosts: Hosts) -> Mount:
@@ -247,11 +143,6 @@ def _check_all_hosts_replied(spec: Spec, fresh: Mapping[str, Mount], found: Path
             message = f"cannot check whether {hosts.name(node)} already has {listed(paths)}: {found.silent[node]}"
             hint = "nothing was deployed; try again, or exclude that host with a placement constraint"
             raise CommandError(ErrorCode.UNAVAILABLE, message, hint)
-
-
-def is_unpacked(mount: Mount) -> bool:
-    """Whether the client only asks what it must pack. Hosts compare nothing until they know the archive's size."""
-    return mount.payload is None and mount.imprint.startswith(TREE)
 
 
 def _has_other_data(mount: Mount, imprint: str) -> bool:
@@ -298,7 +189,7 @@ def _choose_home_nodes(
             continue
         claims = {node: claim for node in sorted(rooms) if any(claim := _data_rank(mounts, found, node))}
         taken = {node for mount in mounts for node in slots_writing(state, mount, homes)} if claims else set()
-        left = {node: _capacity_after(services, rooms[node]) for node in claims}
+        left = {node: capacity_after(services, rooms[node]) for node in claims}
         able = [
             node
             for node, (_, own, *_) in claims.items()
@@ -312,7 +203,7 @@ def _choose_home_nodes(
     return homes
 
 
-def _capacity_after(services: Sequence[Service], room: AvailableResources) -> AvailableResources | None:
+def capacity_after(services: Sequence[Service], room: AvailableResources) -> AvailableResources | None:
     """Return the capacity left in ``room`` after one replica of each service, or None if they do not fit."""
     for needed in map(requirement, services):
         if refusal(needed, room):
@@ -346,8 +237,7 @@ def _check_one_choice(
         return
     # On the host of the deploy, Compose would have used the user's own directory.
     unused = (other | having & {hosts.client_node}) - users
-    rooms = (room for node, room in hosts.rooms.items() if node in unused)
-    rivals = [room.node for room in rooms if all(is_suitable(s, room, is_running_there=True) for s in services)]
+    rivals = [node for node in hosts.rooms if node in unused and hosts.can_run(services, node)]
     if rivals and not {service.name for service in services}.isdisjoint(map(service_of, ranked)):
         cause = f"{hosts.named([*rivals, *having & users])} have files at {path}, which may differ"
         hint = (
@@ -371,13 +261,15 @@ def _check_is_data(state: State, mount: Mount, hosts: str) -> None:
         raise CommandError(ErrorCode.REFUSED, f"cannot deploy {state.name}: {cause}", hint)
 
 
-def _report_new_mount(state: State, mount: Mount, found: PathSearchResult, hosts: Hosts, plan: MountPlan) -> None:
+def _report_new_mount(
+    state: State, mount: Mount, found: PathSearchResult, hosts: Hosts, plan: MountPlan, edits: EditPlan
+) -> None:
     path, imprints = shown_path(mount.beside), found.imprints.get(mount.beside, {})
     own = [node for node, each in imprints.items() if _has_other_data(mount, each) and each not in mount.replaces]
     if any(each.name == mount.source for each in plan.locations):
         return  # The choice has its own note.
     if not own and not set(imprints.values()).isdisjoint(mount.replaces):
-        plan.edits.updated.append(mount.beside)
+        edits.updated.append(mount.beside)
         plan.notes.append(f"{path} has changed since an earlier deploy left it at {mount.source}, and will be uploaded")
         return
     if mount.beside in found.former:
@@ -439,8 +331,7 @@ def _services_at_risk(
         slots = [slot for slot in state.current_replicas if service_of(slot) == service.name]
         if slots and all((homes.get(slot) or home_of(state, slot)) in having for slot in slots):
             return True
-        others = (room for node, room in hosts.rooms.items() if node not in having)
-        return bool(having) and not any(is_suitable(service, room, is_running_there=True) for room in others)
+        return bool(having) and not any(hosts.can_run([service], node) for node in hosts.rooms.keys() - having)
 
     return [
         name

@@ -1,4 +1,4 @@
-"""Queries hosts for existing data at the paths of an application's bind mounts.
+"""The part ``paths`` of a survey: what a host has at the paths of an application's bind mounts.
 
 A host keeps the hashes of its files to itself, because a hash lets its reader try guesses of the contents without
 limit. It only says whether a path has contents that the asking node already knows.
@@ -6,16 +6,15 @@ limit. It only says whether a path has contents that the asking node already kno
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
-from itertools import chain, compress, repeat
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import asdict, dataclass, field
+from itertools import compress
 from typing import TYPE_CHECKING
 
 from gary.core.commands.command import Command
-from gary.core.commands.member_engines import rejecting_invalid_arguments
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.commands.peers import ask_each
 from gary.core.commands.preconditions import is_peer
+from gary.core.commands.survey import Replies, answers_in
 from gary.core.commands.volumes.mounts.carry_over import writable_relative_mounts
 from gary.core.deployments.volumes.claims import HomeRecord
 from gary.core.deployments.volumes.initial_contents import SIZE_MARGIN_BYTES
@@ -23,27 +22,50 @@ from gary.core.host.host_policy import normalised
 from gary.core.volumes.path_search import HIDDEN, OTHER, HashedPath, Search, SearchShared, salted_hash, trail
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import DeploymentId, NodeId, service_of
-from gary.protocol import operations as ops
-from gary.spec import Mount, Spec, SpecError, limits
+from gary.protocol.reading import read
+from gary.spec import Mount, Spec, limits
 from gary.spec.host_data import FILE, TREE, relative_path_suffix
 from gary.spec.path_index import PathIndex
-from gary.spec.readers import Record, flag, instance_of, integer, list_of, text
 
 if TYPE_CHECKING:
-    from gary.protocol.replies.deploy import SearchPathsReply
+    from gary.protocol.replies.common import Fields
 
-ANSWER_WAIT_S = 10.0
-SALT_SIZE_BYTES = 16
 COMPARISONS_MAX = 200
 COMPARISON_INTERVAL_S = 60.0
 """Another node may have ``COMPARISONS_MAX`` contents compared at once, and after that one in each interval."""
 SAME = "same"
 """In a reply: the path has the contents that the request expected."""
 
-_STRINGS = list_of(text(limits.WORD_MAX))
-_FLAGS = list_of(flag)
-_SOUGHT_KEYS = {"trail": _STRINGS, "size_bytes_max": integer(0, limits.BYTES_MAX)}
-_SOUGHT = list_of(instance_of(HashedPath, Record(_SOUGHT_KEYS, required=tuple(_SOUGHT_KEYS))))
+
+@dataclass(frozen=True, slots=True)
+class SoughtPath(HashedPath):
+    """The user's content hash, if any: ``expected`` with the survey's salt, and ``upload`` with the deployment's ID."""
+
+    expected: str = ""
+    upload: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class PathsQuestion:
+    """``tails``: see ``index_by_suffix``. ``inner``: see ``Search``. ``asks_shared``: see ``SearchShared``."""
+
+    deployment: DeploymentId
+    sought: tuple[SoughtPath, ...]
+    tails: tuple[str, ...] = ()
+    inner: tuple[str, ...] = ()
+    asks_shared: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class PathsReport:
+    """``former`` has an entry for each of the ``tails``, and the other lists for each sought path."""
+
+    imprints: list[str]
+    lacking: list[bool]
+    former: list[str]
+    used: list[bool]
+    uploaded: list[bool]
+    shared: list[str]
 
 
 @dataclass(slots=True)
@@ -73,65 +95,45 @@ class PathSearchResult:
     edited: Mapping[str, Mapping[NodeId, str | None]] = field(default_factory=dict)
 
 
-async def search_paths(
-    here: CommandedNode,
-    id: DeploymentId,
-    spec: Spec,
-    mounts: Sequence[Mount],
-    others: Sequence[NodeId],
-    *,
-    asks_shared: bool,
-) -> PathSearchResult:
-    """Search this host and those of ``others`` for the source paths of ``mounts``."""
-    salt, paths = here.random_hex(SALT_SIZE_BYTES), [mount.beside or mount.source for mount in mounts]
-    tails = {
-        salted_hash(salt, service.name + relative_path_suffix(mount)): mount
-        for service in spec.services
-        for mount in service.mounts
-        if mount.beside in paths
-    }
-    sought = [
-        {"trail": list(trail(salt, normalised(searched.source))), "size_bytes_max": _read_bytes_max(searched)}
-        for searched in mounts
-    ]
-    arguments = {"deployment": id, "salt": salt, "sought": sought, "tails": list(tails), "shared": asks_shared}
-    arguments["expected"] = [salted_hash(salt, mount.imprint) if _is_hash(mount.imprint) else "" for mount in mounts]
+def paths_question(
+    id: DeploymentId, salt: str, spec: Spec, mounts: Sequence[Mount], *, asks_shared: bool
+) -> PathsQuestion:
+    """Return the question about the source paths of ``mounts``."""
+
+    def sought(mount: Mount) -> SoughtPath:
+        hashes = [salted_hash(each, mount.imprint) for each in (salt, id) if _is_hash(mount.imprint)]
+        return SoughtPath(trail(salt, normalised(mount.source)), _read_bytes_max(mount), *hashes)
+
     written = PathIndex(normalised(mount.source) for mount in writable_relative_mounts(spec).values())
-    inner = (path for path in written if len(written.around(path)) > 1)
-    arguments["uploads"] = [salted_hash(id, mount.imprint) if _is_hash(mount.imprint) else "" for mount in mounts]
-    arguments["inner"] = sorted(salted_hash(salt, path) for path in inner)
-    found = PathSearchResult()
-    for node, reply in (await ask_each(here, [*others, here.node], ops.SEARCH_PATHS, arguments, ANSWER_WAIT_S)).items():
-        if isinstance(reply, CommandError):
-            found.silent[node] = reply.message
-            continue
-        try:
-            _add_reply(found, node, reply, mounts, tails.values())
-        except SpecError as error:
-            found.silent[node] = f"invalid reply: {error}"
+    inner = sorted(salted_hash(salt, path) for path in written if len(written.around(path)) > 1)
+    tails = tuple(salted_hash(salt, tail) for tail in _tails(spec, mounts))
+    return PathsQuestion(id, tuple(map(sought, mounts)), tails, tuple(inner), asks_shared)
+
+
+def _tails(spec: Spec, mounts: Sequence[Mount]) -> dict[str, Mount]:
+    paths = {mount.beside for mount in mounts if mount.beside}
+    return {s.name + relative_path_suffix(m): m for s in spec.services for m in s.mounts if m.beside in paths}
+
+
+def paths_in(replies: Replies, spec: Spec, mounts: Sequence[Mount]) -> PathSearchResult:
+    """Combine the answers to the ``paths_question`` about ``mounts``."""
+    reports, silent = answers_in(replies, "paths", PathsReport)
+    found, tails = PathSearchResult(silent=silent), _tails(spec, mounts).values()
+    paths = [mount.beside or mount.source for mount in mounts]
+    for node, report in reports.items():
+        for path, mount, imprint in zip(paths, mounts, report.imprints, strict=False):
+            if imprint:
+                found.imprints.setdefault(path, {})[node] = mount.imprint if imprint == SAME else imprint
+        for path in compress(paths, report.lacking):
+            found.lacking.setdefault(path, set()).add(node)
+        for path, sign in zip(paths, report.shared, strict=False):
+            found.shared.setdefault(path, set()).add(sign)
+        found.used.update(compress(paths, report.used))
+        found.unedited.update(compress(paths, report.uploaded))
+        for mount, source in zip(tails, report.former, strict=False):
+            if source.startswith("/") and source.endswith(relative_path_suffix(mount)):
+                found.former.setdefault(mount.beside, set()).add(source)
     return found
-
-
-def _add_reply(
-    found: PathSearchResult, node: NodeId, reply: SearchPathsReply, searched: Sequence[Mount], mounts: Iterable[Mount]
-) -> None:
-    """Add the reply of one node to ``found``. Raises ``SpecError``."""
-    imprints, former = _STRINGS(reply.get("imprints"), "imprints"), _STRINGS(reply.get("former"), "former")
-    lacking, used = _FLAGS(reply.get("lacking"), "lacking"), _FLAGS(reply.get("used"), "used")
-    shared = _STRINGS(reply.get("shared"), "shared")
-    paths = [mount.beside or mount.source for mount in searched]
-    for path, mount, imprint in zip(paths, searched, imprints, strict=False):
-        if imprint:
-            found.imprints.setdefault(path, {})[node] = mount.imprint if imprint == SAME else imprint
-    for path in compress(paths, lacking):
-        found.lacking.setdefault(path, set()).add(node)
-    for path, sign in zip(paths, shared, strict=False):
-        found.shared.setdefault(path, set()).add(sign)
-    found.used.update(compress(paths, used))
-    found.unedited.update(compress(paths, _FLAGS(reply.get("uploaded"), "uploaded")))
-    for mount, source in zip(mounts, former, strict=False):
-        if source.startswith("/") and source.endswith(relative_path_suffix(mount)):
-            found.former.setdefault(mount.beside, set()).add(source)
 
 
 def _read_bytes_max(mount: Mount) -> int:
@@ -161,41 +163,34 @@ class Searches:
         self._busy_until: dict[NodeId, float] = {}
         """When each node will have its full number of comparisons again."""
 
-    async def answer(self, here: CommandedNode, command: Command) -> SearchPathsReply:
-        """Handle a node's search for bind mount paths on this host.
-
-        Any node may search, because any node may deploy. The host's policy hides the paths that it would not mount.
-        """
-        given, policy = command.arguments, here.advertising.room().policy
-        with rejecting_invalid_arguments():
-            id, salt = _STRINGS([given.get("deployment"), given.get("salt")], "deployment and salt")
-            asked, tails = _SOUGHT(given.get("sought"), "sought"), _STRINGS(given.get("tails"), "tails")
-            expected, inner = _STRINGS(given.get("expected"), "expected"), _STRINGS(given.get("inner", []), "inner")
-            uploads = _STRINGS(given.get("uploads", []), "uploads")[: len(asked)] if _homes_of_removed(here, id) else ()
+    async def answer(self, here: CommandedNode, command: Command) -> Fields:
+        """The host's policy hides the paths that it would not mount."""
+        asked, policy = read(PathsQuestion, command["paths"], "paths", bounded=True), here.advertising.room().policy
+        id, salt, asker = asked.deployment, command["salt"], command.asker or here.node
         # An exact limit would let the node measure the size of a file.
-        sought = tuple(replace(path, size_bytes_max=_rounded_up(path.size_bytes_max)) for path in asked)
+        sought = tuple(HashedPath(path.trail, _rounded_up(path.size_bytes_max)) for path in asked.sought)
         homes = _homes_of_removed(here, id)
-        remembered = index_by_suffix(homes, salt)
+        remembered, uploads = index_by_suffix(homes, salt), [path.upload for path in asked.sought if homes]
         with_data = {
             step for home in homes for source in home.sources if source.startswith("/") for step in trail(salt, source)
         }
-        shared = await here.tasks.io(SearchShared(salt, sought, policy)) if command.has_flag("shared") else ()
-        imprints = await here.tasks.io(Search(salt, sought, policy, frozenset(inner)))
-        asker, guesses = command.asker or here.node, chain(expected, repeat(""))
-        found = list(zip(sought, imprints, guesses, strict=False))
-        compared = sum(_is_hash(imprint) for _, imprint, guess in found if guess)
+        shared = await here.tasks.io(SearchShared(salt, sought, policy)) if asked.asks_shared else ()
+        imprints = await here.tasks.io(Search(salt, sought, policy, frozenset(asked.inner)))
+        found = list(zip(imprints, (path.expected for path in asked.sought), strict=False))
+        compared = sum(_is_hash(imprint) for imprint, guess in found if guess)
         self._count_comparisons(here, asker, compared + sum(map(bool, uploads)))
         known = _deployed_versions(here, id, asker)
         if _is_removed(here, id):
             known.update(each for each in imprints if here.data_uses.was_uploaded(id, salted_hash(id, each)))
-        return {
-            "imprints": [_told(imprint, salt, guess, known) for _, imprint, guess in found],
-            "lacking": [not imprint for imprint in imprints],
-            "former": [remembered.get(tail, "") for tail in tails],
-            "used": [not with_data.isdisjoint(target.trail[-1:]) for target in sought],
-            "uploaded": [here.data_uses.was_uploaded(id, each) for each in uploads],
-            "shared": list(shared),
-        }
+        report = PathsReport(
+            imprints=[_told(imprint, salt, guess, known) for imprint, guess in found],
+            lacking=[not imprint for imprint in imprints],
+            former=[remembered.get(tail, "") for tail in asked.tails],
+            used=[not with_data.isdisjoint(target.trail[-1:]) for target in sought],
+            uploaded=[here.data_uses.was_uploaded(id, each) for each in uploads],
+            shared=list(shared),
+        )
+        return asdict(report)
 
     def _count_comparisons(self, here: CommandedNode, asker: NodeId, count: int) -> None:
         """Raise ``CommandError`` if ``asker`` has none left. Matches count too, or the error would tell the result."""

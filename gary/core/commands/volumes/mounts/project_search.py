@@ -1,49 +1,55 @@
-"""Asks all hosts which containers and volumes they have that may belong to an application.
-
-The request has only salted hashes of names and paths, so a host learns none that it does not have itself (rule 2).
-"""
+"""The part ``project`` of a survey: which containers and volumes a host has that may belong to an application."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from dataclasses import asdict, dataclass, field, replace
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import asdict, dataclass, replace
 from typing import TYPE_CHECKING, Final
 
 from gary.core.commands.command import Command
 from gary.core.commands.node_interface import CommandedNode
-from gary.core.commands.peers import ask_each
+from gary.core.commands.survey import SALT_SIZE_BYTES, Replies, answers_in, ask_hosts
 from gary.core.host.host_policy import Access
 from gary.core.io.project_requests import SurveyEngine
 from gary.core.volumes.path_search import salted_hash
-from gary.model.errors import CommandError
 from gary.model.identity import DeploymentId, NodeId
-from gary.protocol import operations as ops
 from gary.protocol.reading import read
 from gary.runtime.base import volume_name
-from gary.runtime.other_containers import EngineSurvey, OtherContainer, OtherMount, OtherVolume
-from gary.spec import MountType, Spec, SpecError
+from gary.runtime.other_containers import OtherContainer, OtherMount, OtherVolume
+from gary.spec import MountType, Spec
 from gary.spec.host_data import host_path_of
 from gary.transfer.images.image_identity import source_of
 
 if TYPE_CHECKING:
     from gary.protocol.replies.common import Fields
 
-ANSWER_WAIT_S: Final = 5.0
 REPORTED_MAX: Final = 512
 """The most containers, and the most volumes, in a reply. Those of the project itself come first."""
-_SALT_SIZE_BYTES: Final = 16
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True)
+class ProjectQuestion:
+    """The hashes of the application's ``name``, and of the ``words`` for its services, images, volumes and paths."""
+
+    name: str
+    words: list[str]
+
+
+@dataclass(frozen=True, slots=True)
+class ProjectReport:
+    """What does not belong to the deployment itself. A host that ``declines`` reports nothing on purpose."""
+
+    containers: tuple[OtherContainer, ...] = ()
+    volumes: tuple[OtherVolume, ...] = ()
+    declines: bool = False
+
+
+@dataclass(frozen=True, slots=True)
 class ProjectSearch:
-    """``found`` has what each host has reported. ``unasked`` says why each of the other hosts has not.
+    """``found`` has what each host has reported. ``unasked`` says why each of the other hosts has not."""
 
-    ``declining`` are the hosts that report nothing on purpose.
-    """
-
-    found: dict[NodeId, EngineSurvey] = field(default_factory=dict)
-    unasked: dict[NodeId, str] = field(default_factory=dict)
-    declining: list[NodeId] = field(default_factory=list)
+    found: Mapping[NodeId, ProjectReport]
+    unasked: Mapping[NodeId, str]
 
     def containers(self) -> Iterator[tuple[NodeId, OtherContainer]]:
         return ((node, each) for node in sorted(self.found) for each in self.found[node].containers)
@@ -53,23 +59,20 @@ class ProjectSearch:
 
 
 async def search_project(here: CommandedNode, id: DeploymentId, spec: Spec) -> ProjectSearch:
-    """Search all hosts for the containers and volumes of ``spec``, except those of the deployment ``id`` itself."""
-    salt, cluster = here.random_hex(_SALT_SIZE_BYTES), here.cluster
-    words = sorted({salted_hash(salt, word) for word in _words(spec) if word})
-    arguments = {"except": salted_hash(salt, id), "salt": salt, "project": salted_hash(salt, spec.name), "words": words}
-    search = ProjectSearch(unasked=dict.fromkeys(cluster.away(), "unreachable"))
-    replies = await ask_each(here, sorted({*cluster.alive, here.node}), ops.SEARCH_PROJECT, arguments, ANSWER_WAIT_S)
-    for node, reply in replies.items():
-        if isinstance(reply, CommandError):
-            search.unasked[node] = reply.message
-        elif reply.get("declines") is True:
-            search.declining.append(node)
-        else:
-            try:
-                search.found[node] = read(EngineSurvey, {**reply, "attachments": []}, bounded=True)
-            except SpecError as error:
-                search.unasked[node] = f"invalid reply: {error}"
-    return search
+    """Survey all hosts for this part alone."""
+    salt, nodes = here.random_hex(SALT_SIZE_BYTES), {*here.cluster.alive, here.node}
+    replies = await ask_hosts(here, nodes, id, salt, {"project": project_question(salt, spec)})
+    return project_in(replies, here.cluster.away())
+
+
+def project_question(salt: str, spec: Spec) -> ProjectQuestion:
+    words = {salted_hash(salt, word) for word in _words(spec) if word}
+    return ProjectQuestion(salted_hash(salt, spec.name), sorted(words))
+
+
+def project_in(replies: Replies, away: Iterable[NodeId]) -> ProjectSearch:
+    found, failed = answers_in(replies, "project", ProjectReport)
+    return ProjectSearch(found, dict.fromkeys(away, "unreachable") | failed)
 
 
 def _words(spec: Spec) -> Iterator[str]:
@@ -82,20 +85,20 @@ def _words(spec: Spec) -> Iterator[str]:
 
 
 async def answer(here: CommandedNode, command: Command) -> Fields:
-    """Any node may search, because any node may deploy. A host that lets none use others' volumes reports nothing."""
+    """A host that lets no application use the volumes of others reports nothing."""
     if here.advertising.room().policy.forbids(Access.FOREIGN_RESOURCES):
-        return {"declines": True}
-    survey, words = await here.tasks.io(SurveyEngine()), set(command["words"])
-    salt, project, own = (str(command[name]) for name in ("salt", "project", "except"))
+        return asdict(ProjectReport(declines=True))
+    asked = read(ProjectQuestion, command["project"], "project")
+    survey, words, salt = await here.tasks.io(SurveyEngine()), set(asked.words), command["salt"]
 
     def is_known(word: str) -> bool:
         return salted_hash(salt, word) in words
 
     def is_other_project(found: OtherContainer | OtherVolume) -> bool:
-        return salted_hash(salt, found.project) != project
+        return salted_hash(salt, found.project) != asked.name
 
     def is_own(found: OtherContainer | OtherVolume) -> bool:
-        return salted_hash(salt, found.deployment) == own
+        return salted_hash(salt, found.deployment) == str(command["except"])
 
     containers = [
         _as_told(each, is_known) if is_other_project(each) else each
@@ -108,7 +111,7 @@ async def answer(here: CommandedNode, command: Command) -> Fields:
         # The name of a volume that Gary has created would reveal its application (rule 2).
         if not is_own(each) and (is_known(each.name) or (is_known(each.key) and not each.deployment))
     ]
-    return asdict(EngineSurvey(tuple(containers[:REPORTED_MAX]), tuple(volumes[:REPORTED_MAX])))
+    return asdict(ProjectReport(tuple(containers[:REPORTED_MAX]), tuple(volumes[:REPORTED_MAX])))
 
 
 def _known_mounts(container: OtherContainer, is_known: Callable[[str], bool]) -> tuple[OtherMount, ...]:

@@ -1,4 +1,6 @@
-"""Find the files that Compose's containers have outside their mounts, which a take-over leaves behind.
+"""The first step of a take-over: find Compose's containers, and the files that they have outside their mounts.
+
+Only the containers tell which directories and volumes the deploy must then survey the hosts for.
 
 The new containers start from the image. So the take-over is refused for a database that would start empty, and its plan
 lists all other files. Compose's containers are kept, so none of them is deleted.
@@ -11,8 +13,14 @@ from dataclasses import asdict, replace
 from typing import TYPE_CHECKING, Final
 
 from gary.core.commands.command import Command
-from gary.core.commands.deploy.take_over_plan import TakeOverPlan, refuse
+from gary.core.commands.deploy.gathering import known_hosts
+from gary.core.commands.deploy.plan import DeployPlan
+from gary.core.commands.deploy.take_over_plan import TakeOverPlan, plan_take_over, refuse
+from gary.core.commands.deployment_lookup import state_to_deploy
+from gary.core.commands.networks.name_check import check_take_over
 from gary.core.commands.node_interface import CommandedNode
+from gary.core.commands.volumes.mounts.project_search import search_project
+from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.volumes.layer_data import describe, lasting, setting_for_cache, unsaved_redis
 from gary.core.host.host_policy import Access
 from gary.core.io.project_requests import FindLayerFiles
@@ -32,7 +40,21 @@ ANSWER_WAIT_S: Final = 25.0
 """The engine compares each container with its whole image. A client waits 30 s for a signed command."""
 
 
-async def with_left_files(here: CommandedNode, spec: Spec, plan: TakeOverPlan) -> TakeOverPlan:
+async def with_take_over(
+    here: CommandedNode, command: Command, plan: DeployPlan, granted: Deployment | None
+) -> DeployPlan:
+    """Return ``plan`` with what it takes over. Raises ``CommandError``."""
+    id = here.enrolment.id_of(plan.spec.name)
+    search = await search_project(here, id, plan.spec)
+    state = state_to_deploy(here, plan.spec.name, granted)
+    plan = plan_take_over(state, plan, search, known_hosts(here, command, id, state))
+    if plan.take_over is None or state.spec is not None:
+        return plan
+    await check_take_over(here, command, plan.spec, plan.take_over.node)
+    return replace(plan, take_over=await _with_left_files(here, plan.spec, plan.take_over))
+
+
+async def _with_left_files(here: CommandedNode, spec: Spec, plan: TakeOverPlan) -> TakeOverPlan:
     """Return ``plan`` with the files that it leaves. Raises ``CommandError`` if a database would lose its data."""
     found = await _ask_host(here, spec, plan)
     for container in (each for each in plan.containers if each.number):
@@ -47,7 +69,7 @@ async def with_left_files(here: CommandedNode, spec: Spec, plan: TakeOverPlan) -
 
 
 async def answer(here: CommandedNode, command: Command) -> LayerFilesReply:
-    """Like the search for a project, this is open to any node that knows the project's name."""
+    """Like a survey, this is open to any node that knows the project's name."""
     if here.advertising.room().policy.forbids(Access.FOREIGN_RESOURCES):
         raise CommandError(ErrorCode.REFUSED, f"the node declines {Access.FOREIGN_RESOURCES}")
     found = await here.tasks.io(FindLayerFiles(str(command["project"])))
