@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING, TypeVar
 from gary.cli.backups.restored_secrets import create_missing
 from gary.cli.connection.client import Client
 from gary.cli.deploy.deploy_steps import INTERRUPTED_CHANGE, explain_ctrl_c, wait_and_report
-from gary.cli.deploy.deploy_wait import ProgressLines, status_or_error, status_unavailable_error
+from gary.cli.deploy.deploy_wait import status_or_error, status_unavailable_error
+from gary.cli.deploy.progress_views import ProgressLog
 from gary.cli.exit_codes import BadInput, NotConverged
 from gary.cli.status.replica_table import problem_lines
 from gary.cli.terminal import print_warnings, progress_steps
@@ -135,7 +136,7 @@ def finish_restore(
 
 
 def _wait_for_data(agent: Client, app: str, id: str, generation: int, again: str, *, is_quiet: bool) -> RestoreStatus:
-    view, fine_at = ProgressLines(), time.monotonic()
+    view, fine_at = ProgressLog(), time.monotonic()
     while True:
         status, is_stuck = status_or_error(agent, app), time.monotonic() > fine_at + STUCK_S
         if isinstance(status, GaryError):

@@ -130,7 +130,14 @@ def wait_for_replication(client: Client, answer: DeployReply, timeout_s: float, 
 
 
 def wait_and_report(
-    client: Client, answer: DeployReply, timeout_s: float, as_json: bool, rollback_plan: str, waited_s: float = 0.0
+    client: Client,
+    answer: DeployReply,
+    timeout_s: float,
+    as_json: bool,
+    rollback_plan: str,
+    waited_s: float = 0.0,
+    *,
+    is_verbose: bool = False,
 ) -> None:
     from gary.cli.deploy.deploy_wait import wait_until_converged
     from gary.cli.replication.first_copies import copy_warnings
@@ -138,7 +145,8 @@ def wait_and_report(
     from gary.cli.status.verdict_output import verdict_word
 
     started, name = time.monotonic(), answer["name"]
-    subject, wait = name, partial(wait_until_converged, stamp=answer.get("stamp"), rollback_plan=rollback_plan)
+    subject, stamp = name, answer.get("stamp")
+    wait = partial(wait_until_converged, stamp=stamp, rollback_plan=rollback_plan, is_verbose=is_verbose)
     if "services" in answer:
         from gary.cli.deploy.selected_services import narrowed
 

@@ -10,28 +10,24 @@ import math
 import time
 from collections.abc import Callable, Sequence
 from enum import StrEnum
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
 from gary.cli.connection.client import Client, brief_status
 from gary.cli.containers import failed_container_logs
 from gary.cli.deploy import rolling_update_status
-from gary.cli.deploy.progress_output import progress_page, service_summaries
+from gary.cli.deploy.progress_output import service_summaries
+from gary.cli.deploy.progress_views import progress_view
 from gary.cli.exit_codes import TRANSIENT_ERRORS, AgentUnreachable, JobFailed, NotConverged
-from gary.cli.networks.addresses_output import holder_lines
 from gary.cli.networks.network_output import network_warnings
-from gary.cli.output.cells import cell
 from gary.cli.replication.replication_output import restore_advice
 from gary.cli.status.problems_output import causes_with_fixes
-from gary.cli.status.replica_table import REASON_LENGTH_MAX, problem_lines, slot_line
-from gary.cli.terminal import print_stderr, stderr_console, stderr_is_terminal
+from gary.cli.status.replica_table import problem_lines
 from gary.model.errors import CommandError, ErrorCode, GaryError
 from gary.model.problem_codes import ProblemCode
 from gary.model.reasons import ReasonCode
 from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
-    from rich.console import Console
-
     from gary.protocol.replies.status import SlotRow, StatusReply
 
 # The default of --timeout is in deploy_steps, because this module is loaded only when a command waits.
@@ -164,64 +160,6 @@ def _is_failing_over(status: StatusReply) -> bool:
     return is_taking_over or any(slot.get("awaits_failover") for slot in status["slots"])
 
 
-class ProgressView(Protocol):
-    def update(self, status: StatusReply) -> None: ...
-
-    def close(self) -> None: ...
-
-
-class ProgressLines:
-    """A progress display for logs and pipes, which prints each state of a replica once, and each recovery."""
-
-    def __init__(self) -> None:
-        self._current: set[tuple[object, ...]] = set()
-        self._shown: set[tuple[object, ...]] = set()
-        self._reasons: set[str] = set()
-        self._holders: list[str] = []
-
-    def update(self, status: StatusReply) -> None:
-        previous, self._current = self._current, set()
-        for slot in status["slots"]:  # A slot has a row for each node that runs it.
-            state = slot.get("job") or slot["state"]
-            row = slot["slot"], state, slot["node_name"], slot["current"], slot["reason"]
-            self._current.add(row)
-            is_being_placed = state == "unkept" and not slot["reason"]  # Every new replica begins like that.
-            if row not in (previous if state == "healthy" else self._shown) and not is_being_placed:
-                self._shown.add(row)
-                reason = cell(slot["reason"])
-                is_repeated = len(reason) > REASON_LENGTH_MAX and reason in self._reasons
-                self._reasons.add(reason)
-                print_stderr(slot_line({**slot, "reason": "as above"} if is_repeated else slot))
-        before, self._holders = self._holders, holder_lines(status)
-        for line in (line for line in self._holders if line not in before):
-            print_stderr(line)
-
-    def close(self) -> None:
-        pass
-
-
-class ProgressTable:
-    """A progress display for terminals: a table of all replicas that is redrawn in place."""
-
-    def __init__(self, console: Console) -> None:
-        from rich.live import Live
-
-        self._live = Live(console=console, auto_refresh=False, transient=True)
-        self._live.start()
-
-    def update(self, status: StatusReply) -> None:
-        from rich.control import Control
-        from rich.segment import ControlType
-
-        self._live.update(progress_page(status, self._live.console.height), refresh=True)
-        # The terminal echoes ^C at the cursor. After a full-width line, that would add a line to the display.
-        self._live.console.control(Control(ControlType.CARRIAGE_RETURN))
-
-    def close(self) -> None:
-        self._live.update("")  # Otherwise stop() redraws the table at full length, which may be too long to erase.
-        self._live.stop()
-
-
 def wait_until_converged(
     client: Client,
     app: str,
@@ -230,6 +168,7 @@ def wait_until_converged(
     *,
     stamp: str | None = None,
     rollback_plan: str = "",
+    is_verbose: bool = False,
     narrowed: Callable[[StatusReply], StatusReply] = lambda status: status,
     clock: Callable[[], float] = time.monotonic,
     sleep: Callable[[float], None] = time.sleep,
@@ -241,7 +180,7 @@ def wait_until_converged(
     """
     started = clock()
     watch = DeployWatch(generation, timeout_s, started, stamp)
-    view: ProgressView = ProgressTable(stderr_console()) if stderr_is_terminal() else ProgressLines()
+    view = progress_view(is_verbose=is_verbose, clock=clock)
     try:
         while True:
             answer = status_or_error(client, app)

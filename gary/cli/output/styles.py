@@ -40,6 +40,7 @@ _STYLES = {
     "dead": BAD,
     "down": BAD,
     "not kept": BAD,
+    "stopping": DIM,
     "withdrawn": DIM,
     "left": DIM,
     "ended": DIM,

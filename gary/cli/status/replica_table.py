@@ -21,6 +21,7 @@ REASON_LENGTH_MAX = 36
 """A reason with more characters is printed once below the table instead of in the REASON column."""
 ALIKE_SHOWN = 3
 _UNASSIGNED_SHOWN = 5
+_STATE_WORDS = {"unkept": "unassigned", "withdrawn": "stopping"}
 _PRESENT = ("healthy", "running", "completed", "scheduled")
 
 
@@ -78,7 +79,7 @@ def problem_lines(answer: StatusReply) -> list[str]:
         missing = missing_by_slot.pop(row["slot"], None)
         is_held_back = row["reason"] and not row["current"]
         if (
-            row["state"] not in ("healthy", "completed", "scheduled", "withdrawn")
+            row["state"] not in ("healthy", "completed", "scheduled", "stopping")
             or missing
             or is_held_back
             or has_long_reason(row)
@@ -137,7 +138,7 @@ def _displayed(slot: SlotRow) -> SlotRow:
     if slot["state"] == "failing" and slot["reason_code"] == ReasonCode.STOPPED_BY_HAND:
         return {**slot, "state": "stopped", "reason": ""}
     reason = cell(slot["reason"])
-    state = "unassigned" if slot["state"] == "unkept" else slot["state"]
+    state = _STATE_WORDS.get(slot["state"], slot["state"])
     if slot.get("job") in ("completed", "scheduled") and slot["reason_code"] == slot["job"]:
         reason = reason.partition("; ")[2]  # The first part only repeats the state. Engine errors may follow.
     return {**slot, "state": slot.get("job") or state, "reason": reason}

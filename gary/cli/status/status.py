@@ -72,7 +72,7 @@ def status(
       held       the replica is reserved for a node that is down, usually
                  because its data is there; see 'gary release', or
                  'gary promote' if the data is replicated
-      withdrawn  the node has given up the replica
+      stopping   the node has given up the replica; 'withdrawn' in JSON
 
     Jobs show 'scheduled', 'running', 'completed' or 'failed'. A MEMBER is a node that stores the deployment: a 'runner'
     also runs replicas, and a 'witness' runs none. A witness that has replicated data shows as 'keeps copies'. HELD BY

@@ -33,9 +33,10 @@ from gary.cli.deploy.deploy_wait import (
     STALL_TIMEOUT_S,
     DeployWatch,
     Progress,
-    ProgressTable,
     wait_until_converged,
 )
+from gary.cli.deploy.progress_output import progress_page
+from gary.cli.deploy.progress_views import LiveProgress
 from gary.cli.exit_codes import AgentUnreachable, NotConverged
 from gary.cli.nodes.nodes_output import nodes_table
 from gary.cli.output.tables import TextTable
@@ -340,8 +341,8 @@ def test_deploy_prints_the_changes_and_waits_until_the_application_converges(
     assert result.stdout.startswith("shop: created\n  + web: 2 replicas of nginx\nshop: whole, 2 healthy after ")
     assert "saved on" not in result.stderr
     assert "saved on node-a, node-b" in gary(agent, "deploy", compose_file, "--verbose").stderr
-    assert "web/2 starting on node-b\n" in result.stderr
-    assert "web/2 healthy on node-b\n" in result.stderr
+    assert result.stderr.endswith("web/2 healthy on node-b\n")
+    assert "web/1" not in result.stderr
     op, args = commands.given[0]
     assert (op, args["dry_run"], args["replace"]) == ("deploy", False, False)
     spec = args["spec"]
@@ -618,11 +619,11 @@ def test_a_deploy_polls_often_at_first_and_less_often_later() -> None:
     assert (pauses[0], pauses[-1]) == (0.1, 0.2)
 
 
-def test_a_log_gets_each_state_of_a_replica_once(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_log_gets_a_repeated_failure_once_and_then_the_recovery(capsys: pytest.CaptureFixture[str]) -> None:
     starting, failing = a_slot("web/1", "starting"), a_slot("web/1", "failing", reason="no image")
     _wait(*[a_status("converging", *slots) for slots in ([starting], [failing], [starting, failing])] * 10, WHOLE)
     lines = capsys.readouterr().err.splitlines()
-    assert [line.split()[1] for line in lines if line.startswith("web/1")] == ["starting", "failing", "healthy"]
+    assert [line.split()[1] for line in lines if line.startswith("web/1")] == ["failing", "healthy"]
 
 
 def test_a_convergence_failure_lists_every_reason() -> None:
@@ -692,7 +693,7 @@ def test_the_progress_table_is_erased_when_it_is_closed() -> None:
     from rich.console import Console
 
     terminal = io.StringIO()
-    view = ProgressTable(Console(file=terminal, force_terminal=True, width=60, height=6))
+    view = LiveProgress(Console(file=terminal, force_terminal=True, width=60, height=6), progress_page)
     view.update(a_status("converging", *(a_slot(f"web/{index}", "starting") for index in range(9))))
     shown = terminal.getvalue()
     assert "web/0" in shown
@@ -733,7 +734,7 @@ def test_ctrl_c_while_waiting_reports_that_the_deploy_continues(
     agent: AgentDouble, commands: PreparedCommands, compose_file: Path
 ) -> None:
     commands.answers = {"deploy": DEPLOYED, "status": a_status("converging", a_slot("web/1", "starting"))}
-    with _spawn("--socket", str(agent.socket_path), "deploy", str(compose_file)) as process:
+    with _spawn("--socket", str(agent.socket_path), "deploy", "--verbose", str(compose_file)) as process:
         assert process.stderr is not None
         while process.stderr.readline() != "web/1 starting on node-a\n":
             assert process.poll() is None

@@ -42,11 +42,12 @@ def memory_warnings(state: State, new: Spec, room_of: RoomOf) -> list[str]:
 
 
 def warnings(old: Spec | None, new: Spec) -> list[str]:
-    """Return a warning for each service whose update cannot follow ``order: start-first``."""
+    """Return a warning for each new or changed service whose update cannot follow ``order: start-first``."""
     return [
         f"{service.name}: updates must stop the old container first: {reason}"
         for service in new.services
-        if service.update.order is Order.START_FIRST and (reason := reason_to_stop_first(old, new, service))
+        if service.update.order is Order.START_FIRST and (old and old.service(service.name)) != service
+        if (reason := reason_to_stop_first(old, new, service))
     ]
 
 

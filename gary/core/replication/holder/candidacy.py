@@ -361,8 +361,10 @@ class Candidacy:
         if won is not None and self._is_store_settled():
             self._become_home(won, "won the election", has_waited=group.record.home not in (*election.votes, won.node))
         elif group.is_due(self._asked_at + RESEND_S):
-            self._asked_at, self.waiting = group.now, "the election has no majority yet"
-            group.send(election.record.all_voters - election.votes, Kind.ELECT, election=election)
+            others = election.record.all_voters - election.votes
+            names = ", ".join(sorted(map(group.name, others)))
+            self._asked_at, self.waiting = group.now, f"waiting for the votes of {names}" if others else "taking over"
+            group.send(others, Kind.ELECT, election=election)
             group.wake(group.now + RESEND_S)
 
     def _wait(self, reason: str) -> None:
