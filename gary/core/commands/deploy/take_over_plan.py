@@ -8,6 +8,7 @@ from posixpath import normpath
 from typing import TYPE_CHECKING, NoReturn
 
 from gary.core.commands.deploy.plan import DeployPlan
+from gary.core.commands.deploy.take_over_health import check_health
 from gary.core.commands.node_names import listed
 from gary.core.commands.volumes.mounts.carry_over import only_read_volumes, with_mounts, with_sources
 from gary.core.commands.volumes.mounts.existing_data import check_no_other_instance
@@ -113,6 +114,7 @@ def plan_take_over(state: State, before: DeployPlan, search: ProjectSearch, host
         refuse(spec, "it is a Swarm stack", hint)
     ordered = [container for step in stop_order(found[node], services) for container in step]
     replaced = _assign_slots(spec, node, found[node], hosts)
+    check_health(spec, replaced)
     spec = _with_directories(spec, replaced)
     for slot, container in replaced.items():
         _check_same_data(spec, container, spec.service(service_of(slot)) or Service(""))
