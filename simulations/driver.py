@@ -429,7 +429,7 @@ class Driver:
         return container
 
     def _stop_container(self, host: Host, life: int, effect: StopContainer) -> None:
-        end = host.engine.halt if effect.keeps else host.engine.stop
+        end = host.engine.halt if effect.keeps else partial(self._remove, host)
         self._clock.after(
             host.timing.stop(),
             self._operate,
@@ -438,6 +438,15 @@ class Driver:
             effect.operation,
             lambda: end(effect.container_id, effect.grace_s, self._clock.now),
         )
+
+    def _remove(self, host: Host, id: str, grace_s: float, now: float) -> None:
+        """Remove a container, and keep the lines of its log that have a time."""
+        container = next((each for each in host.engine.present(now) if each.id == id), None)
+        chunks = [chunk for chunk in host.engine.logs(id) if chunk.at_ns] if container else []
+        host.engine.stop(id, grace_s, now)
+        if container and chunks and host.agent and (owner := host.agent.here.past.owner_of(container.labels)):
+            host.past.keep_log(owner, container, chunks)
+            self.report_past(host)
 
     def _operate(self, host: Host, life: int, operation: int, act: Callable[[], Container | None]) -> None:
         if host.life != life:

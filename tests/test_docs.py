@@ -251,6 +251,7 @@ def test_metrics_in_the_reference_are_counted_somewhere() -> None:
         "node": ("gary/core/metrics.py", "gary/core/commands/problem_json.py"),
         "application": ("gary/core/commands/status/application_metrics.py",),
         "content": ("gary/transfer/**/*.py", "gary/daemon/**/*.py"),
+        "past": ("gary/daemon/past/*.py",),
         "loop": ("gary/daemon/loop_stalls.py",),
         "names": ("gary/network/dns/server.py",),
         "sockets": ("gary/network/cluster_socket/http_server.py",),

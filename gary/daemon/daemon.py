@@ -220,7 +220,7 @@ class Daemon:
             content=self._content,
             files=self._files,
             data=self._data,
-            past=HostPast(self._config.state_dir, self._runtimes),
+            past=HostPast(self._config.state_dir, self._runtimes, self._enqueue),
         )
         for node in trust.ledger.expulsions:
             self._transport.expel(node)
@@ -253,6 +253,7 @@ class Daemon:
             entropy=os.urandom,
             agent_wait_s=self._config.agent_wait_s,
         )
+        self._io.past.keep_logs(self._agent)
         self._register_metrics()
         _log.info("node %s (%s) is listening on %s", self._config.name, identity.node, self._transport.address)
         self._own_memory = OwnMemory()
@@ -264,7 +265,7 @@ class Daemon:
             for loop in engine.loops():
                 self._spawn(loop)
         self._spawn(self._do_periodic_work())
-        self._spawn(self._io.past.run(self._agent, self._enqueue))
+        self._spawn(self._io.past.run(self._agent))
         self._spawn(expire_kept_state(self._config.state_dir))
         self._spawn(self._io.resources.memory.run(self._report_memory, self._report_overload))
         self._spawn(watch_subnets(subnets, self._report_subnets))
@@ -363,6 +364,7 @@ class Daemon:
         for task in [*self._tasks, *self._logs.values()]:
             task.cancel()
         await asyncio.gather(*self._tasks, *self._logs.values(), return_exceptions=True)
+        await self._io.past.close()
         self._inputs.close()
         self._io.networks.close()
         await self._transport.close()
@@ -479,6 +481,7 @@ class Daemon:
             self._metrics.add_counters("application", lambda: application_metrics.counters(agent.here))
         self._metrics.add_counters("content", lambda: self._content.counters)
         self._metrics.add_gauges("content", self._content.gauges)
+        self._metrics.add_counters("past", lambda: self._io.past.counters)
         self._metrics.add_counters("sockets", self._sockets.counters)
         if (network := self._network) is not None:
             self._metrics.add_counters("names", lambda: network.questions)

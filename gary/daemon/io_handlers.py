@@ -67,6 +67,8 @@ HANDLERS: Final[Mapping[str, str]] = {
     "RemoveNetworks": "projects.remove_networks",
     # Usage samples and the logs of removed containers
     "ReadUsage": "past.read_usage",
+    "FindKeptLogs": "past.find_logs",
+    "ReadLogSegment": "past.read_log",
     "DeletePast": "past.delete",
     # Networks
     "ApplyNetwork": "networks.apply",

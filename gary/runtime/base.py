@@ -585,6 +585,17 @@ class TimedLogRuntime(Protocol):
 
 
 @runtime_checkable
+class RemovalRuntime(TimedLogRuntime, Protocol):
+    """Optional interface for a runtime whose logs the agent can keep. Test for it with ``isinstance``.
+
+    A log that has yielded its first chunk should be readable to its end, even if the container is removed meanwhile.
+    """
+
+    def before_removal(self, hook: Callable[[Container], Awaitable[None]]) -> None:
+        """From now on, await ``hook`` between the exit of a container that has run and its removal by this runtime."""
+
+
+@runtime_checkable
 class LogFileRuntime(Protocol):
     """Optional interface for a runtime whose logs can grow without limit. Test for it with ``isinstance``."""
 

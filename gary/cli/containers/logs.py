@@ -65,6 +65,9 @@ def logs(
 ) -> None:
     """Show the logs of containers on all nodes.
 
+    With --since or --until, this includes the containers that an update, a move or a failover has removed. Their hosts
+    keep those logs for a week. A warning names each host that cannot answer.
+
     TIME is a duration before now (10m, 1h30m, 2d), a date with an optional time and zone (2026-03-01, 2026-03-01T14:30,
     2026-03-01T14:30:00Z), or a Unix time. Without a zone, it is local time. The process runtime does not record times,
     so its replicas are left out with a warning, and the exit code is 1. Unlike in Docker, --tail counts only the lines
@@ -74,8 +77,8 @@ def logs(
     If a host stops responding, --follow says that lines are missing, and later continues with its new lines. To read
     the missing ones, run the command again with --since.
 
-    Each host dates its lines with its own clock. To sort the lines of several containers by time, pipe the output of
-    --timestamps into: sort -t '|' -k 2
+    Each host dates its lines with its own clock. With --since or --until, and without --follow, up to 100,000 lines
+    are sorted by time. To sort others, pipe the output of --timestamps into: sort -t '|' -k 2
     """
     agent = client(context)
     if previous and follow:
@@ -91,6 +94,11 @@ def logs(
         if previous:
             items = _log_items(agent, name, previous=True, **options)
             left_out = _print_previous(items, name, printer, is_filtered=bool(window))
+        elif window and not follow:
+            from gary.cli.containers.log_order import in_time_order
+
+            items = _log_items(agent, name, follow=False, **{**options, "timestamps": True})
+            left_out = _print_current(in_time_order(items, keeps_timestamps=timestamps), printer)
         else:
             left_out = _print_current(_log_items(agent, name, follow=follow, **options), printer)
     finally:
@@ -135,10 +143,12 @@ class _Printer:
 
 
 def _print_current(items: Iterator["LogsItem"], printer: _Printer) -> list[str]:
-    """Print the lines of running containers. Return the replicas that were left out."""
+    """Print the lines of containers. Return the replicas that were left out."""
     left_out: dict[str, None] = {}
     for item in items:
-        if "unavailable" in item:
+        if "unavailable" in item and "slot" not in item:
+            printer.note(f"warning: the logs on {item['node_name']} are missing: {item['unavailable']}")
+        elif "unavailable" in item:
             left_out[item["slot"]] = None
             printer.note(f"warning: skipping {item['slot']} on {item['node_name']}: {item['unavailable']}")
         elif "line" in item:

@@ -18,7 +18,7 @@ def restart(
     target: Annotated[str, typer.Argument(metavar="APP[/SERVICE]", help="Application or single service to restart.")],
     recreate: Annotated[
         bool,
-        typer.Option("--recreate", help="Replace the containers. Their logs and files outside the mounts are deleted."),
+        typer.Option("--recreate", help="Replace the containers. Their files outside the mounts are deleted."),
     ] = False,
     new_data: Annotated[
         bool, typer.Option("--new-data", help="Replace containers even if they have a database outside their mounts.")

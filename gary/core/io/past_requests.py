@@ -1,13 +1,15 @@
-"""Requests about the usage samples that this host keeps. ``gary.core.containers.past`` explains the ``owner``."""
+"""Requests about the usage samples and logs that this host keeps. ``gary.core.containers.past`` explains *owners*."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from math import ceil
 from typing import TYPE_CHECKING
 
 from gary.core.io.base import IoRequest
+from gary.model.identity import Slot
+from gary.runtime.base import LogChunk, LogWindow
 
 if TYPE_CHECKING:
     from gary.protocol.replies.usage import UsageSeries
@@ -51,3 +53,38 @@ class ReadUsage(IoRequest[Mapping[str, "UsageSeries"]]):
 
     owners: tuple[str, ...]
     steps: Steps
+
+
+@dataclass(frozen=True, slots=True)
+class LogSegment:
+    """The part ``number`` of the log of a removed container, in the file ``name``. No line is before ``first_s``."""
+
+    owner: str
+    name: str
+    slot: Slot
+    container: str
+    number: int
+    first_s: int
+
+
+@dataclass(frozen=True, slots=True)
+class KeptLogs:
+    """``segments``: oldest first. ``gaps``: the Unix time up to which lines of a slot may be missing."""
+
+    segments: Sequence[LogSegment]
+    gaps: Mapping[Slot, float]
+
+
+@dataclass(frozen=True, slots=True)
+class FindKeptLogs(IoRequest[KeptLogs]):
+    """Request for the segments and gaps of ``owners`` that may touch ``window``."""
+
+    owners: tuple[str, ...]
+    window: LogWindow
+
+
+@dataclass(frozen=True, slots=True)
+class ReadLogSegment(IoRequest[Sequence[LogChunk]]):
+    """Request for the chunks of a segment. Each has its time."""
+
+    segment: LogSegment

@@ -1,22 +1,26 @@
-"""Keep a usage sample of each minute, expire old files, and answer the core's requests about them."""
+"""Keep a usage sample of each minute and the log of each removed container, and answer the core's requests."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from gary.core.host.usage_series import condense
-from gary.core.io.past_requests import HOST, SAMPLE_S, DeletePast, ReadUsage
+from gary.core.io.past_requests import HOST, SAMPLE_S, DeletePast, FindKeptLogs, KeptLogs, ReadLogSegment, ReadUsage
 from gary.daemon.io_failures import fails_with
 from gary.daemon.past import usage_files
 from gary.daemon.past.directory import PastDirectory
+from gary.daemon.past.log_files import LogFiles
+from gary.daemon.past.log_keeper import LogKeeper
 from gary.daemon.past.usage_sampler import Replica, UsageSampler
-from gary.runtime.base import ContainerRuntime, ContainerState
+from gary.runtime.base import Container, ContainerRuntime, ContainerState, LogChunk, RemovalRuntime
 
 if TYPE_CHECKING:
     from gary.core.agent import Agent
@@ -31,20 +35,43 @@ _log = logging.getLogger("gary")
 
 
 class HostPast:
-    def __init__(self, state_dir: Path, runtimes: Mapping[str, ContainerRuntime]) -> None:
+    """``enqueue`` passes an input to the agent."""
+
+    def __init__(
+        self, state_dir: Path, runtimes: Mapping[str, ContainerRuntime], enqueue: Callable[[Input], None]
+    ) -> None:
+        self.counters = Counter(logs_incomplete=0, log_files_evicted=0)
+        self._runtimes = runtimes
+        self._enqueue = enqueue
         self._directory = PastDirectory(state_dir / "past")
+        self._log_files = LogFiles(self._directory, self.counters)
+        self._log_keeper = LogKeeper(self._log_files, self.counters, self._report)
         self._sampler = UsageSampler(runtimes, state_dir)
         self._expire_at_s = 0.0
         self._failing: set[str] = set()
 
-    async def run(self, agent: Agent, enqueue: Callable[[Input], None]) -> None:
+    def keep_logs(self, agent: Agent) -> None:
+        """From now on, copy the log of each container before it is removed."""
+
+        async def keep(runtime: RemovalRuntime, container: Container) -> None:
+            if owner := agent.here.past.owner_of(container.labels):
+                await self._log_keeper.keep(runtime, owner, container)
+
+        for runtime in self._runtimes.values():
+            if isinstance(runtime, RemovalRuntime):
+                runtime.before_removal(partial(keep, runtime))
+
+    async def close(self) -> None:
+        await self._log_keeper.close()
+
+    async def run(self, agent: Agent) -> None:
         """Tell the agent which owners have files now, and again after the samples of each minute."""
         while True:
             with self._warning("keep usage samples"):
                 await self._sample(agent, int(time.time() // SAMPLE_S - 1) * SAMPLE_S)
             with self._warning("delete old logs and usage samples"):
                 await self._expire()
-                await self._report(enqueue)
+            await self._report()
             await asyncio.sleep(SAMPLE_S - time.time() % SAMPLE_S + LATE_S)
 
     @contextmanager
@@ -70,9 +97,10 @@ class HostPast:
         for owner, samples in (await self._sampler.of_replicas(at_s, list(_replicas(agent)))).items():
             await asyncio.to_thread(usage_files.append, self._directory, owner, samples)
 
-    async def _report(self, enqueue: Callable[[Input], None]) -> None:
-        owners = await asyncio.to_thread(self._directory.owners)
-        enqueue(lambda agent, now: agent.past_found(owners, now))
+    async def _report(self) -> None:
+        with self._warning("list the logs and usage samples"):
+            owners = await asyncio.to_thread(self._directory.owners)
+            self._enqueue(lambda agent, now: agent.past_found(owners, now))
 
     async def delete(self, request: DeletePast) -> None:
         with self._warning("delete an application's logs and usage samples"):
@@ -82,6 +110,15 @@ class HostPast:
     async def read_usage(self, request: ReadUsage) -> Mapping[str, UsageSeries]:
         samples = usage_files.read(self._directory, request.owners, request.steps)
         return await asyncio.to_thread(condense, samples, request.steps)
+
+    @fails_with(OSError, describe=lambda error: f"cannot list the logs of removed containers: {error}")
+    async def find_logs(self, request: FindKeptLogs) -> KeptLogs:
+        await self._log_keeper.finish(request.owners)
+        return await asyncio.to_thread(self._log_files.find, request.owners, request.window)
+
+    @fails_with(OSError, ValueError)
+    async def read_log(self, request: ReadLogSegment) -> Sequence[LogChunk]:
+        return await asyncio.to_thread(self._log_files.read, request.segment)
 
 
 def _replicas(agent: Agent) -> Iterator[Replica]:

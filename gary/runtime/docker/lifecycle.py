@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import nullcontext, suppress
 from functools import partial
 from pathlib import Path
@@ -67,6 +67,7 @@ class Lifecycle:
         pulls: Pulls,
         proc: Path,
     ) -> None:
+        self.before_removal: Callable[[Container], Awaitable[None]] | None = None
         self._connection = connection
         self._inventory = inventory
         self._events = events
@@ -299,6 +300,13 @@ class Lifecycle:
                 handle = docker.containers.container(container_id)
                 if grace:
                     await handle.stop(t=grace)
+                if self.before_removal is not None and container.state is not ContainerState.CREATED:
+                    if not grace and container.state is ContainerState.RUNNING:
+                        # Like the forced removal, and unlike a stop, this does not let a frozen container run again.
+                        await self._connection.attempt(
+                            "POST", f"containers/{container_id}/kill", 404, 409, 500, limit_s=START_S_MAX
+                        )
+                    await self.before_removal(container)
                 await handle.delete(force=True)
         except Refused as error:
             if container_config.is_removal_in_progress_error(error.detail):

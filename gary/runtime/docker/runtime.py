@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import urlsplit
@@ -323,6 +323,9 @@ class DockerRuntime:
         self, container_id: str, window: LogWindow, *, follow: bool, tail: int | None, since_s: float = 0.0
     ) -> AsyncGenerator[LogChunk, None]:
         return self._logs.read_window(container_id, window, follow=follow, tail=tail, since_s=since_s)
+
+    def before_removal(self, hook: Callable[[Container], Awaitable[None]]) -> None:
+        self._lifecycle.before_removal = hook
 
     async def unrotated_logs(self, container_ids: Collection[str]) -> Mapping[str, int | None]:
         return await self._logs.unrotated(container_ids)

@@ -36,8 +36,8 @@ CONTAINERS = (
     ),
     Row(
         "moved replicas",
-        "After a drain, a move or a failover, a replica has a new container, without the old one's logs and files "
-        "outside its volumes. A job that fills a disposable volume [runs "
+        "After a drain, a move or a failover, a replica has a new container, without the old one's files outside "
+        "its volumes. A job that fills a disposable volume [runs "
         "again](operating/data.md#services-that-stay-together) on the new host.",
         "A container cannot change hosts.",
         excuses=(excuses.moved_replica, excuses.refilled_volume),

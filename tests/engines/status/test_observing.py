@@ -17,6 +17,7 @@ from gary.cli.images.docker import Docker
 from gary.cli.images.shared_engine import images_from_agent
 from gary.network.dns.process import PROCESS_NAME
 from tests.benchmarks.idle_usage import AGENT, programs
+from tests.engines.applications import UNWATCHED
 from tests.engines.dockers import INSTALLED, also_on
 from tests.engines.engines import IMAGE
 from tests.engines.hosts import Cluster, Host
@@ -143,6 +144,24 @@ def test_placement_expects_the_memory_that_a_replica_uses(shop: Shop) -> None:
     shop.cluster.eventually(is_measured, TIMEOUT_S, "the replica is measured")
 
 
+def test_stats_since_shows_a_replica_and_its_host(shop: Shop) -> None:
+    def past() -> Any:
+        answer = shop.first.agent.gary("stats", "shop/busy", "--since", "10m")
+        return answer if answer["hosts"] else None
+
+    answer = shop.cluster.eventually(past, TIMEOUT_S, "a minute has ended")
+    (busy,), (host,) = answer["applications"][0]["replicas"], answer["hosts"]
+    assert (busy["slot"], busy["node_name"], host["node_name"], busy["memory_limit_bytes"]) == (
+        "busy/1",
+        "h2",
+        "h2",
+        256 * MIB,
+    )
+    assert max(filter(None, busy["cpu_percent_max"]), default=0) < 30, "the limit is 20%"
+    assert 0 < max(filter(None, busy["memory_bytes"])) < 150 * MIB
+    assert (busy["memory_bytes"][0], max(filter(None, host["cpu_percent"])) <= 100) == (None, True)
+
+
 def test_doctor_reports_a_large_log_until_its_advice_is_followed(shop: Shop) -> None:
     hosts, first, second, services, ids = shop.cluster, shop.first, shop.second, shop.services, shop.ids
     (inspected,) = json.loads(second.docker("inspect", ids["terminal"]))
@@ -154,6 +173,35 @@ def test_doctor_reports_a_large_log_until_its_advice_is_followed(shop: Shop) -> 
     hosts.deploy(first, {"name": "shop", "services": rotated})
     assert not Path(inspected["LogPath"]).exists()
     assert log_findings(second, "warning") == log_findings(second, "ok") == []
+
+
+def test_the_logs_of_removed_containers_are_read_after_an_update_and_a_power_loss(shop: Shop) -> None:
+    hosts, first, second = shop.cluster, shop.first, shop.second
+
+    def deploy(word: str) -> None:
+        script = f"seq 60000; echo {word}; trap 'echo bye; exit 0' TERM; sleep 1000000 & wait"
+        talker = service(script, deploy={"update_config": UNWATCHED})
+        hosts.deploy(second, {"name": "talk", "services": {"web": talker}})
+        hosts.eventually(lambda: logs("-n", "1") == [word], TIMEOUT_S, "all lines are written")
+
+    def logs(*flags: str) -> list[str]:
+        return [line.removeprefix("web/1 | ") for line in first.agent.run("logs", "talk", *flags).output.splitlines()]
+
+    deploy("old")
+    deploy("new")
+    assert logs("--since", "1h", "-n", "3") == ["60000", "old", "bye", "59999", "60000", "new"]
+    assert logs("--since", "1h")[:60002] == [*map(str, range(1, 60001)), "old", "bye"]
+    assert len(second.docker("ps", "--all", "--quiet", "--filter", "name=talk").split()) == 1
+    second.power_off()
+    hosts.eventually(lambda: logs("-n", "1")[-1:] == ["new"], TIMEOUT_S, "the replica runs on the other host")
+    assert "the logs on h2 are missing" in first.agent.run("logs", "talk", "--since", "1h", "-n", "1").talk
+    second.boot()
+    hosts.eventually(lambda: not second.docker("ps", "-aq", "-f", "name=talk").strip(), TIMEOUT_S, "it is removed")
+    hosts.eventually(lambda: logs("--since", "1h", "-n", "1") == ["bye", "new", "new"], TIMEOUT_S, "h2 answers")
+    id = first.agent.gary("status", "talk")["id"]
+    assert list(second.agent.directory.glob(f"**/past/{id}.*/*.log"))
+    first.agent.gary("remove", "talk")
+    hosts.eventually(lambda: not list(second.agent.directory.glob(f"**/past/{id}.*")), TIMEOUT_S, "the logs are gone")
 
 
 def log_findings(host: Host, verdict: str) -> list[Any]:

@@ -60,7 +60,7 @@ def io(tmp_path: Path, engine: Mock) -> IoHandlers:
         content=content,
         files=files,
         data=HostData(config, runtimes, Policy(), files, content),
-        past=HostPast(tmp_path, runtimes),
+        past=HostPast(tmp_path, runtimes, Mock()),
     )
 
 

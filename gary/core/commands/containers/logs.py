@@ -1,13 +1,14 @@
-"""Handles ``gary logs``: streams container output line by line from all nodes that run the containers."""
+"""Handles ``gary logs``: streams container output line by line from all members of the deployment."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from functools import partial
 from typing import TYPE_CHECKING
 
 from gary.core.commands.command import Command
 from gary.core.commands.containers import previous_logs
+from gary.core.commands.containers.kept_logs import KeptLogReader
+from gary.core.commands.containers.log_lines import LogLines
 from gary.core.commands.containers.log_selection import LogSelection, resolved_selection, selection_of
 from gary.core.commands.containers.one_off_names import nodes_with
 from gary.core.commands.node_interface import CommandedNode
@@ -20,7 +21,7 @@ from gary.core.deployments.documents.state import State
 from gary.core.io.effects import ReadLogs, StopLogs
 from gary.core.messaging.rpc import WINDOW, RemoteResponder, TooManyRequests
 from gary.core.messaging.stream_batches import Packer
-from gary.core.tasks import Future
+from gary.core.tasks import Future, TaskFailed
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import DeploymentId, NodeId, Slot, is_one_off, is_one_off_name
 from gary.protocol import operations as ops
@@ -31,8 +32,6 @@ if TYPE_CHECKING:
     from gary.protocol.replies.common import Gap
     from gary.protocol.replies.containers import LogLine, LogsItem, LogsReply, MissingLogs
 
-LINE_SIZE_BYTES_MAX = 65536
-"""Longer log lines are split into several lines."""
 POLL_S = 1.0
 """How often to check for new containers when following logs. Their earlier output is read too."""
 BATCH_WAIT_S = 0.02
@@ -43,14 +42,22 @@ async def logs(here: CommandedNode, command: Command[LogsItem], deployment: Depl
     """Send the lines of all nodes. If lines cannot be filtered by time, an ``unavailable`` item takes their place."""
     if command["previous"]:
         return await previous_logs.of_all(here, command, deployment)
-    selection = resolved_selection(here, command, deployment)
+    has_window = selection_of(command).window.is_limited
+    selection = resolved_selection(here, command, deployment, may_be_gone=has_window)
+    session = _LogSession(here, command, deployment.id, selection)
     if is_one_off_name(selection.service) and selection.service not in deployment.state.services:
         await nodes_with(here, deployment, selection.service)
     elif not any(map(selection.includes, slots_with_logs(here, deployment.state))):
+        if has_window:
+            reply = await session.run(is_everywhere=True, follow=False)
+            if session.has_lines:
+                return reply
+        resolved_selection(here, command, deployment)  # Its error lists the services or replicas.
         status = shell_command("gary status {}", deployment.name)
-        hint = f"see '{status}'; for the logs of containers that have failed, add --previous"
+        advice = "no host has kept lines of that time" if has_window else "for earlier containers, add --since 7d"
+        hint = f"see '{status}'; {advice}; for the last lines of those that have failed, add --previous"
         raise CommandError(ErrorCode.NOT_FOUND, "cannot read logs: no matching replica is running", hint)
-    return await _LogSession(here, command, deployment.id, selection).run(is_everywhere=True)
+    return await session.run(is_everywhere=True, follow=command["follow"])
 
 
 def slots_with_logs(here: CommandedNode, state: State) -> set[Slot]:
@@ -64,7 +71,7 @@ async def local_logs(here: CommandedNode, command: Command[LogsItem], deployment
     selection = selection_of(command)
     if command["follow"] or selection.window.is_limited:  # The engine may search a long log for a while.
         command.responder.item({})
-    return await _LogSession(here, command, deployment.id, selection).run(is_everywhere=False)
+    return await _LogSession(here, command, deployment.id, selection).run(is_everywhere=False, follow=command["follow"])
 
 
 class _LogSession:
@@ -74,7 +81,8 @@ class _LogSession:
         self, here: CommandedNode, command: Command, deployment: DeploymentId, selection: LogSelection
     ) -> None:
         self.here, self.responder, self.selection = here, command.responder, selection
-        self._deployment, self._follow = deployment, command["follow"]
+        self.has_lines = False
+        self._deployment, self._follow = deployment, False
         self._packer = Packer()
         self._tail = selection.tail
         """How many existing lines to read from a new source, or None for all."""
@@ -88,11 +96,15 @@ class _LogSession:
         if isinstance(self.responder, RemoteResponder):
             self.responder.item(self._packer.take())  # This keeps the request from timing out if the engine is slow.
 
-    async def run(self, *, is_everywhere: bool) -> LogsReply:
-        here = self.here
+    async def run(self, *, is_everywhere: bool, follow: bool) -> LogsReply:
+        here, self._follow = self.here, follow
         await wait_for_first_listing(here)
         try:
             self._report_engine_trouble()
+            if self.selection.window.is_limited and self._tail != 0:
+                if is_everywhere and (deployment := here.deployments.get(self._deployment)):
+                    self._ask_members(deployment.state)
+                await self._read_kept()
             while (deployment := here.deployments.get(self._deployment)) is not None:
                 self._read_local()
                 if is_everywhere:
@@ -110,11 +122,21 @@ class _LogSession:
             self._flush()
         return self._packer.take()
 
+    async def _read_kept(self) -> None:
+        try:
+            await KeptLogReader(self.here, self.responder, self.selection, self.lines_of).read(self._deployment)
+        except TaskFailed as error:
+            self.put({"node_name": self.here.settings.name, "unavailable": error.message})
+
+    def lines_of(self, slot: Slot) -> LogLines:
+        return LogLines(self.put, self.selection, self.here.settings.name, slot)
+
     def _forget_ended(self) -> None:
         for key in [key for key, source in self._sources.items() if source.is_done]:
             self._sources.pop(key).result()
 
     def put(self, item: LogLine | MissingLogs | Gap, text_bytes: int = 0) -> None:
+        self.has_lines |= "line" in item
         self._packer.add(item, text_bytes)
         if self._packer.is_full:
             self._flush()
@@ -199,6 +221,8 @@ class _LogSession:
         match item.get("slot"), item.get("node_name"), item.get("unavailable"), item.get("stream"), item.get("line"):
             case str(slot), str(name), str(cause), _, _:
                 self.put({"slot": slot, "node_name": name, "unavailable": cause})
+            case None, str(name), str(cause), _, _:
+                self.put({"node_name": name, "unavailable": cause})
             case str(slot), str(name), None, str(stream), str(text):
                 line: LogLine = {"slot": slot, "node_name": name, "stream": stream, "line": text}
                 if isinstance(timestamp := item.get("timestamp"), str):
@@ -206,9 +230,18 @@ class _LogSession:
                 self.put(line)
 
     def _report_missing(self, node: NodeId) -> None:
-        """Add a notice to the log of each replica on ``node`` that lines are missing. Do so once per outage."""
+        """Add a notice to the log of each replica on ``node`` that lines are missing. Do so once per outage.
+
+        With a window, any member may have lines, so the node itself is reported too.
+        """
+        if node in self._missed:
+            return
         name = self.here.cluster.display_name(node)
-        for slot in () if node in self._missed else self._slots_on(node):
+        if self.selection.window.is_limited:
+            self._missed.add(node)
+            cause = "the node is not responding" if node in self.here.cluster.alive else "the node is down"
+            self.put({"node_name": name, "unavailable": cause})
+        for slot in self._slots_on(node):
             self._missed.add(node)
             self._put_notice(slot, name, f"{name} is not responding")
 
@@ -219,9 +252,8 @@ class _LogSession:
                 self._put_notice(slot, here.settings.name, cause)
 
     def _put_notice(self, slot: Slot, node_name: str, cause: str) -> None:
-        notice = f"gary: some log lines are missing: {cause}; see 'gary nodes'"
-        now = self.selection.timestamp(int(self.here.clock.wall_s() * 10**9))
-        self.put({"slot": slot, "node_name": node_name, "stream": "stderr", "line": notice, **now})
+        lines = LogLines(self.put, self.selection, node_name, slot)
+        lines.note_missing(f"{cause}; see 'gary nodes'", int(self.here.clock.wall_s() * 10**9))
 
     def _slots_on(self, node: NodeId) -> list[Slot]:
         deployment = self.here.deployments.get(self._deployment)
@@ -239,9 +271,7 @@ class _ContainerOutput(Future[None]):
 
     def __init__(self, session: _LogSession, number: int, slot: Slot) -> None:
         super().__init__(partial(self._stop_reading, number))
-        self._session, self._slot, self._node_name = session, slot, session.here.settings.name
-        self._unfinished: dict[str, tuple[bytes, int]] = {}
-        """The unfinished last line of stdout and of stderr, with the time of its last chunk."""
+        self._session, self._slot, self._lines = session, slot, session.lines_of(slot)
 
     @property
     def is_held(self) -> bool:
@@ -249,28 +279,15 @@ class _ContainerOutput(Future[None]):
 
     def logged(self, chunk: tuple[str, bytes] | None, at_ns: int) -> None:
         if chunk is None:
-            for name, (rest, last_ns) in self._unfinished.items():
-                self._put(name, [rest] if rest else [], last_ns)
+            self._lines.end()
             self.set()
         elif self._session.selection.window.is_limited and not at_ns:
             reason = chunk[1].decode(errors="replace").strip().removeprefix("gary: ")
-            self._session.put({"slot": self._slot, "node_name": self._node_name, "unavailable": reason})
+            self._session.put(
+                {"slot": self._slot, "node_name": self._session.here.settings.name, "unavailable": reason}
+            )
         else:
-            name, data = chunk
-            *lines, rest = (self._unfinished.get(name, (b"",))[0] + data).split(b"\n")
-            while len(rest) > LINE_SIZE_BYTES_MAX:
-                lines.append(rest[:LINE_SIZE_BYTES_MAX])
-                rest = rest[LINE_SIZE_BYTES_MAX:]
-            self._unfinished[name] = rest, at_ns
-            self._put(name, lines, at_ns)
-
-    def _put(self, name: str, lines: Iterable[bytes], at_ns: int) -> None:
-        time = self._session.selection.timestamp(at_ns)
-        empty: LogLine = {"slot": self._slot, "node_name": self._node_name, "stream": name, "line": "", **time}
-        empty_bytes = sum(map(len, map(str, empty.values())))
-        for line in lines:
-            text = line.decode(errors="replace").rstrip("\r")
-            self._session.put({**empty, "line": text}, empty_bytes + len(text))
+            self._lines.add(*chunk, at_ns)
 
     def _stop_reading(self, number: int) -> None:
         del self._session.here.log_readers[number]

@@ -104,7 +104,7 @@ def logs(facts: HostFacts) -> Iterable[Finding]:
         show = shell_command("gary logs {}/{}", application, service)
         remedy = (
             "add 'logging: {driver: json-file, options: {max-size: 10m, max-file: 3}}' to the service and deploy it; "
-            f"this replaces its containers and deletes their logs, so first save what you need from '{show}'; "
+            f"this deletes all but the end of its containers' logs, so first save what you need from '{show}'; "
             "do not truncate or delete the engine's files"
         )
         yield Finding("logs", Severity.WARNING, what, "they grow until the disk is full", remedy)

@@ -102,6 +102,18 @@ def test_logs_fails_if_a_replica_cannot_be_filtered(
     assert "the logs of web/2 are missing" in result.stderr
 
 
+def test_logs_sorts_a_window_by_time_and_then_names_the_hosts_that_could_not_answer(
+    agent: AgentDouble, commands: PreparedCommands
+) -> None:
+    lines = [
+        LINE | {"line": text, "timestamp": f"2026-03-01T12:00:0{text[0]}.000000000Z"} for text in ("2b", "2a", "1")
+    ]
+    commands.answers = {"logs": [{"node_name": "alpha", "unavailable": "the node is down"}, *lines]}
+    result = gary(agent, "logs", "shop", "--since", "1h")
+    assert (result.exit_code, result.stdout) == (0, "web/1 | 1\nweb/1 | 2b\nweb/1 | 2a\n")
+    assert result.stderr == "warning: the logs on alpha are missing: the node is down\n"
+
+
 def test_logs_warns_once_about_lines_without_timestamps(agent: AgentDouble, commands: PreparedCommands) -> None:
     commands.answers = {"logs": [LINE, LINE]}
     result = gary(agent, "logs", "shop", "-t")
