@@ -62,7 +62,7 @@ GROUPS = {
         "export-data": "Put a removed application's data back for Docker Compose.",
     },
     "Manage nodes": {
-        "setup": "Install or upgrade Gary on hosts over ssh, and join them.",
+        "setup": "Install or upgrade Gary on hosts over ssh, or reboot them.",
         "context": "Choose the cluster that commands use.",
         "nodes": "List the nodes of the cluster.",
         "agent": "Run this host's agent in the foreground.",

@@ -218,12 +218,12 @@ LEAVE: Operation[nodes.LeaveReply, common.Progress] = Operation(
 )
 _DRAIN = (Field("node", text(255), None), Field("timeout_s", seconds(), DRAIN_TIMEOUT_S))
 DRAIN: Operation[nodes.DrainReply, nodes.DrainItem] = Operation(
-    "drain", {_MANAGE: "nodes.drain:drain"}, "POST /v1/drain", *_DRAIN, traits=_STREAMS | _OWN_NODE
+    "drain", {_MANAGE: "nodes.drain:drain"}, "POST /v1/drain", *_DRAIN, _DRY_RUN, traits=_STREAMS | _OWN_NODE
 )
 UNDRAIN: Operation[nodes.DrainReply] = Operation(
     "undrain", {_MANAGE: "nodes.drain:drain"}, "POST /v1/undrain", _DRAIN[0], traits=_OWN_NODE
 )
-_DRAINED = (Field("drained", flag, None), Field("explain", flag, False))
+_DRAINED = (Field("drained", flag, None), Field("explain", flag, False), _DRY_RUN)
 DRAIN_NODE: Operation[nodes.DrainNodeReply] = Operation(
     "drain_node", {_NODE: "nodes.drain:Draining.serve"}, "", *_DRAINED, traits=_UNINTERRUPTIBLE
 )

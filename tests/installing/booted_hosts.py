@@ -168,6 +168,13 @@ class BootedHost:
         yield
         self.power_on()
 
+    def boot_if_rebooting(self) -> None:
+        """Boot again, like firmware, if the system has shut itself down for a reboot."""
+        if self._process is not None and self._process.exit_code == _REBOOTS:
+            self._systemd_pid = 0
+            self.power_off()
+            self.power_on()
+
     @contextlib.contextmanager
     def unplugged(self) -> Iterator[None]:
         self._switch.cut(self.number)

@@ -4,12 +4,16 @@ The tests share the hosts. Each deploys its own application, and judges it by wh
 """
 
 import contextlib
+import json
 import shutil
 import time
+from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 
 from tests.engines.bank import IMAGE, POSTGRESQL
+from tests.engines.clients import asking, web_page
+from tests.engines.floating import FLOATING, PORT, web
 from tests.engines.hosts import in_parallel
 from tests.engines.requirement import require_btrfs
 from tests.installing import readme
@@ -21,6 +25,7 @@ from tests.installing.shop import DATABASE, Shop, leftovers, load_image
 pytestmark = [pytest.mark.engine, pytest.mark.booted, pytest.mark.soak, pytest.mark.platform, pytest.mark.timeout(2400)]
 
 NOTICED_S = 30.0
+BOOT_ID = "cat /proc/sys/kernel/random/boot_id"
 INSTALL = "apt install --no-install-recommends ./gary_*.deb"
 
 
@@ -64,6 +69,28 @@ def test_an_upgrade_restarts_no_database_and_a_reboot_of_its_host_loses_no_write
         shop.wait_for_copies()
         assert shop.lost("return") == []
         assert len({run for _, _, run in shop.commits}) == 2
+
+
+def test_a_round_of_reboots_fails_no_request_and_restarts_the_database_once(shop):
+    site = web(image=IMAGE, ports=[{"published": PORT, "target": 80, "mode": "ingress"}])
+    shop.deploy({"db": DATABASE | readme.FAILOVER, "web": site})
+    boots = [host.run(BOOT_ID) for host in shop.hosts]
+    pages = asking(shop.laptop.machine, "web", web_page(FLOATING, PORT, b"served\n"))
+    with shop.under_load(), pages as client, ThreadPoolExecutor(1) as pool:
+        shop.wait_for_copies()
+        command = pool.submit(shop.laptop.run, "gary setup --reboot --yes --run 'gary nodes --json > /srv/seen'")
+        while not wait([command], 0.5).done:
+            for host in shop.hosts:
+                host.boot_if_rebooting()
+        print(command.result())
+        assert shop.lost("reboots") == []
+    assert (client.failures, len({run for _, _, run in shop.commits})) == ([], 2)
+    assert client.answered > 100
+    for host, boot in zip(shop.hosts, boots, strict=True):
+        assert host.run(BOOT_ID) != boot
+        assert [row["name"] for row in json.loads(host.run("cat /srv/seen"))["nodes"] if row["drained"]] == [host.name]
+        host.run("test ! -e /var/lib/gary-reboot")
+    assert not any(row["drained"] for row in shop.first.gary("nodes")["nodes"])
 
 
 def test_removing_the_package_and_stopping_docker_lose_no_write(shop):

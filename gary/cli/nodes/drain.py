@@ -7,6 +7,7 @@ import typer
 
 from gary.cli.connection.client import Client
 from gary.cli.connection.streamed_result import final_result
+from gary.cli.exit_codes import BadInput
 from gary.cli.options import AsJson, MoveData, client
 from gary.cli.subcommands import subcommand
 from gary.cli.terminal import print_result, print_stderr, print_stdout, print_warnings
@@ -15,7 +16,8 @@ from gary.protocol.operations import DRAIN_TIMEOUT_S
 from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
-    from gary.protocol.replies.nodes import DrainReply
+    from gary.protocol.replies.common import Gap
+    from gary.protocol.replies.nodes import DrainItem, DrainReply
 
 OptionalNode = Annotated[
     str | None,
@@ -23,7 +25,9 @@ OptionalNode = Annotated[
 ]
 
 
-@subcommand("gary drain", "gary drain node-2 --timeout 300", "gary drain node-2 --move-data")
+@subcommand(
+    "gary drain", "gary drain node-2 --dry-run", "gary drain node-2 --timeout 300", "gary drain node-2 --move-data"
+)
 def drain(
     context: typer.Context,
     node: OptionalNode = None,
@@ -36,6 +40,9 @@ def drain(
         ),
     ] = DRAIN_TIMEOUT_S,
     move_data: MoveData = False,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Show what would move and stay, and change nothing.")
+    ] = False,
     as_json: AsJson = False,
 ) -> None:
     """Move a node's stateless replicas away, and give it no new ones.
@@ -47,16 +54,33 @@ def drain(
 
     The node stays drained, also after a reboot, until you run 'gary undrain'.
     """
+    if dry_run and move_data:
+        raise BadInput("--dry-run cannot be combined with --move-data", hint="use 'gary move --dry-run' for the data")
     warnings = warn_about_protection(client(context), node, as_json=as_json)
+    if dry_run:
+        items = client(context).stream(ops.DRAIN, node=node, dry_run=True)
+        result = final_result(items, _as_result, "it had answered", as_json=as_json, warnings=warnings)
+        if not as_json:
+            leaving = [f"  {row['application']}/{row['slot']}" for row in result.get("leaving", ())]
+            print_stdout(f"would drain {result['name']}{', and move or stop:' if leaving else ''}", *leaving)
+            _print_staying(result)
+        return
     try:
         result = drain_node(client(context), node, timeout_s, moves_data=move_data, as_json=as_json, warnings=warnings)
     except KeyboardInterrupt:
         undo = shell_command("gary undrain {}", [node] if node else [])
         print_stderr(f"interrupted; the node stays drained, and its replicas still move; to undo that, run: {undo}")
         raise
-    if as_json:
-        return
-    print_stdout(f"drained {result['name']}")
+    if not as_json:
+        print_stdout(f"drained {result['name']}")
+        _print_staying(result)
+
+
+def _as_result(item: "DrainReply | DrainItem | Gap") -> "DrainReply | None":
+    return item if "drained" in item else None
+
+
+def _print_staying(result: "DrainReply") -> None:
     rows = {f"  {row['application']}/{row['slot']}": row.get("fails_over") for row in result.get("staying", ())}
     if replicated := [name for name, fails_over in rows.items() if fails_over]:
         title = "these replicas stay there, and fail over when the host goes down; --move-data moves them now:"
@@ -88,9 +112,7 @@ def drain_node(
     """Drain ``node``, or this node, while showing the progress. Return the result."""
     items = agent.stream(ops.DRAIN, node=node, timeout_s=timeout_s)
     awaited = "the node was drained; check with 'gary nodes'"
-    result = final_result(
-        items, lambda item: item if "drained" in item else None, awaited, as_json=as_json, warnings=warnings
-    )
+    result = final_result(items, _as_result, awaited, as_json=as_json, warnings=warnings)
     if not moves_data or not (result.get("staying") or result.get("withheld")):
         return result
     from gary.cli.volumes.move_steps import move_staying

@@ -39,6 +39,7 @@ ContextName = Annotated[
     "gary setup root@test-1 --context staging",
     "gary setup root@node-1 root@node-2 --voter admin@raspberrypi",
     "gary setup --upgrade",
+    "gary setup --reboot --run 'apt-get update && apt-get --yes upgrade'",
     "gary setup --decline all --bind-dir /srv/media",
 )
 def setup(
@@ -86,8 +87,24 @@ def setup(
     upgrade: Annotated[
         bool, typer.Option("--upgrade", help="Upgrade the hosts that run an older version. Containers keep running.")
     ] = False,
+    reboot: Annotated[
+        bool,
+        typer.Option(
+            "--reboot",
+            help="Only reboot the hosts, one at a time. Each is drained first, and its replicated services move away.",
+        ),
+    ] = False,
+    command: Annotated[
+        str | None,
+        typer.Option(
+            "--run",
+            metavar="COMMAND",
+            help="With --reboot: run this shell command as root on each drained host, without a terminal.",
+        ),
+    ] = None,
     force: Annotated[
-        bool, typer.Option("--force", help="Upgrade although the cluster has problems. A new problem still stops it.")
+        bool,
+        typer.Option("--force", help="Upgrade or reboot although the cluster has problems. A new one still stops it."),
     ] = False,
     timeout_s: Annotated[
         int,
@@ -96,7 +113,7 @@ def setup(
             metavar="SECONDS",
             min=1,
             max=86_400,
-            help="Maximum time to wait for an agent or a healthy cluster.",
+            help="Maximum time to wait for an agent, a drain or a healthy cluster.",
         ),
     ] = 120,
     package: Annotated[
@@ -143,14 +160,22 @@ def setup(
     Run it again to add a host, or to continue after an error. A new host with the name of a dead node replaces it, and
     that node is expelled. It refuses a host that belongs to another cluster, and deletes no data. Hosts need Debian 12
     or later, or Ubuntu 22.04 or later.
+
+    With --reboot, the plan names each service that will be down. After each host, the command waits until all
+    applications and copies are as before. It stops at the first problem, and continues if you repeat it within a day.
     """
     from gary.cli.setup.plan import Wishes
+    from gary.cli.setup.reboots.rebooting import RebootOptions, reboot_hosts
     from gary.cli.setup.session import Session
     from gary.cli.setup.setting_up import set_up
     from gary.config import parse_labels
 
-    if force and not upgrade:
-        raise BadInput("--force needs --upgrade")
+    if force and not (upgrade or reboot):
+        raise BadInput("--force needs --upgrade or --reboot")
+    if command is not None and not (reboot and command.strip()):
+        raise BadInput("--run needs a command, and --reboot")
+    if reboot and any((voter, subnet, labels, new_cluster, upgrade, package, decline, bind_dirs, allowed_resources)):
+        raise BadInput("--reboot cannot be combined with other changes to the hosts", hint="use two commands")
     try:
         network = None if subnet is None else ip_network(subnet, strict=False)
     except ValueError as error:
@@ -164,7 +189,10 @@ def setup(
     voters = [] if voter is None else [voter]
     hosts = [*(hosts or []), *voters]
     with Session(context.meta[CHOICE], name, hosts, is_dry_run=dry_run, is_confirmed=yes, as_json=as_json) as run:
-        set_up(run, wishes, voters)
+        if reboot:
+            reboot_hosts(run, RebootOptions(command or "", force, timeout_s))
+        else:
+            set_up(run, wishes, voters)
 
 
 def _policy(decline: str | None, bind_dirs: list[str], allowed_resources: list[str]) -> "Policy":

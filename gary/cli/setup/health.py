@@ -1,4 +1,4 @@
-"""Waits until a cluster has no problems: between the hosts of an upgrade, and at the end of a setup."""
+"""Waits until a cluster has no problems: between the hosts of an upgrade or a reboot, and at the end of a setup."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import TYPE_CHECKING, Final, TypeVar
 
+from gary.cli.exit_codes import LongError
 from gary.cli.setup.session import Host, on_each
 from gary.model.errors import CommandError
 
@@ -16,6 +17,7 @@ if TYPE_CHECKING:
 
 POLL_INTERVAL_S: Final = 1.0
 SETTLE_S: Final = 45.0
+_FIX: Final = "Correct that and run the command again, or add --force to continue despite it."
 T = TypeVar("T")
 
 Problems = dict[str, str]
@@ -27,9 +29,27 @@ def problems_of(hosts: Sequence[Host]) -> Problems:
     return {key: text for found in on_each(hosts, lambda host: list(_problems(host))) for key, text in found}
 
 
-def lasting_problems(hosts: Sequence[Host], accepted: Collection[str], timeout_s: float) -> list[str]:
+def node_problems(host: Host) -> Problems:
+    """Return the nodes that are not alive, as ``host`` sees them. Raises ``CommandError``."""
+    nodes: NodesReply = host.shell.gary("nodes")
+    down = (node for node in nodes["nodes"] if node["status"] not in ("alive", "left", "expelled"))
+    return {f"node {node['node']}": f"{node['name']} is {node['status']}" for node in down}
+
+
+def lasting_problems(
+    hosts: Sequence[Host], accepted: Collection[str], timeout_s: float, more: Callable[[], Problems] = dict
+) -> list[str]:
     """Wait until only ``accepted`` problems are left. Return the others that remain after ``timeout_s``."""
-    return _poll(lambda: [text for key, text in problems_of(hosts).items() if key not in accepted], bool, timeout_s)
+
+    def read() -> list[str]:
+        return [text for key, text in (problems_of(hosts) | more()).items() if key not in accepted]
+
+    return _poll(read, bool, timeout_s)
+
+
+def halt(summary: str, problems: Sequence[str], fix: str = _FIX) -> LongError:
+    """Return the error of a command that stops because of ``problems``."""
+    return LongError(summary, *(f"  {problem}" for problem in problems), f"  {fix}")
 
 
 def lasting_findings(host: Host) -> list[FindingRow]:
@@ -55,15 +75,13 @@ def _poll(read: Callable[[], T], is_bad: Callable[[T], bool], timeout_s: float) 
 
 def _problems(host: Host) -> Iterator[tuple[str, str]]:
     try:
-        nodes: NodesReply = host.shell.gary("nodes")
+        down = node_problems(host)
         ps: PsReply = host.shell.gary("ps")
         doctor = run_doctor(host)
     except CommandError as error:
         yield f"agent {host.name}", error.message
         return
-    for node in nodes["nodes"]:
-        if node["status"] not in ("alive", "left", "expelled"):
-            yield f"node {node['node']}", f"{node['name']} is {node['status']}"
+    yield from down.items()
     for row in ps["deployments"]:
         if row["state"] != "whole":
             yield f"deployment {row['id']}", f"{row['name']} is {row['state']}"

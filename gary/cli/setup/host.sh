@@ -12,6 +12,7 @@ export GARY_SOCKET=/run/gary/agent.sock
 log=/var/log/gary-setup.log
 work=/var/cache/gary-setup
 old_files=/usr/lib/gary.before-upgrade
+reboot_record=/var/lib/gary-reboot
 
 login() {
     id -u
@@ -220,6 +221,38 @@ start_the_agent() {
     rm -rf $old_files
 }
 
+# A record from an abandoned round must not make a later one skip this host.
+read_the_reboot_record() {
+    [ ! -e $reboot_record ] || find $reboot_record -mmin -1440 -exec cat {} +
+}
+
+write_the_reboot_record() {
+    if [ -z "$1" ]; then
+        rm -f $reboot_record
+        return
+    fi
+    (umask 077; printf '%s\n' "$1" >$reboot_record.new)
+    sync $reboot_record.new
+    mv $reboot_record.new $reboot_record
+    sync /var/lib
+}
+
+# The log does not repeat the command, which may have a password.
+run_the_command() {
+    users_command=$1
+    the_command_of_gary_setup() { sh -c "$users_command"; }
+    logged the_command_of_gary_setup
+}
+
+read_the_boot_id() {
+    cat /proc/sys/kernel/random/boot_id
+}
+
+# The delay lets this connection report the success.
+reboot_the_host() {
+    systemd-run --quiet --collect --on-active=1 --timer-property=AccuracySec=1ms systemctl reboot
+}
+
 add_the_user_to_the_group() {
     usermod --append --groups "$2" "$1"
 }
@@ -282,5 +315,5 @@ unmount_the_data() {
 remove_the_package() {
     if dpkg-query --show gary >/dev/null 2>&1; then apt_get purge gary; fi
     rm -f /var/lib/gary/gary.sqlite.before-upgrade*
-    rm -rf $work $old_files
+    rm -rf $work $old_files $reboot_record
 }

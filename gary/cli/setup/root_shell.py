@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import shlex
 import subprocess
+import threading
 from collections.abc import Sequence
 from importlib.resources import files
 from typing import Any, Final
 
 from gary.cli.connection.ssh.addresses import SshAddress
-from gary.cli.connection.ssh.client import LAST_TIMEOUT_S
+from gary.cli.connection.ssh.client import LAST_TIMEOUT_S, TIMEOUT_S
 from gary.cli.connection.ssh.tunnel import Tunnel
 from gary.cli.exit_codes import AgentUnreachable
 from gary.cli.terminal import ask_password, is_interactive
@@ -18,7 +20,9 @@ from gary.model.errors import CommandError, ErrorCode, error_in
 from gary.text.shell_commands import shell_command
 
 PASSWORD_ATTEMPTS: Final = 3
+LOCK_SILENCE_S: Final = 60
 _SSH_FAILED: Final = 255
+_LOCKED: Final = 75
 _BEGIN: Final = "gary-output-begins"
 """Precedes a script's output, because the user's shell may print something when it starts."""
 _ERROR_LINES_MAX: Final = 8
@@ -36,6 +40,7 @@ class RootShell:
     def __init__(self, address: SshAddress, timeout_s: int = LAST_TIMEOUT_S) -> None:
         self.address = address
         self._sudo, self._password = "", b""
+        self._closed = threading.Event()
         self._tunnel = Tunnel(address, timeout_s, may_prompt=True)
         try:
             uid, self.user, self.ssh_ip, *_ = self.run("login").split("\n")
@@ -46,7 +51,36 @@ class RootShell:
             raise
 
     def close(self) -> None:
+        self._closed.set()
         self._tunnel.close()
+
+    def lock(self, path: str) -> bool:
+        """Lock a file on the host until this connection ends or falls silent. Return false if another one has it."""
+        script = f"echo {_BEGIN}; while timeout {LOCK_SILENCE_S} sh -c 'read line'; do :; done"
+        process = self.start(shlex.join(("flock", "-n", "-E", str(_LOCKED), path, "sh", "-c", script)))
+        stdin, stdout = process.stdin, process.stdout
+        assert stdin is not None
+        assert stdout is not None
+        stdin.flush()
+        if not any(_BEGIN.encode() in line for line in stdout):
+            errors = process.communicate()[1].decode(errors="replace")
+            if process.returncode != _LOCKED:
+                raise self._failure(f"lock {path}", errors.splitlines())
+            return False
+
+        def keep_alive() -> None:
+            with contextlib.suppress(BrokenPipeError), process:  # The host may reboot.
+                while not self._closed.wait(LOCK_SILENCE_S / 6):
+                    stdin.write(b"\n")
+                    stdin.flush()
+
+        threading.Thread(target=keep_alive, daemon=True).start()
+        return True
+
+    def log_in_again(self) -> None:
+        """Replace a lost connection. ``ssh`` may prompt again, but the password for ``sudo`` is kept."""
+        self._tunnel.close()
+        self._tunnel = Tunnel(self.address, TIMEOUT_S, may_prompt=True)
 
     def require_new_login(self) -> None:
         """Keep later commands from using a login that lacks the groups which the user has joined since."""

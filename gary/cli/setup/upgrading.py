@@ -10,8 +10,7 @@ from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
 from typing import Final
 
 from gary import __version__
-from gary.cli.exit_codes import LongError
-from gary.cli.setup.health import Problems, lasting_problems, problems_of
+from gary.cli.setup.health import Problems, halt, lasting_problems, problems_of
 from gary.cli.setup.host_package import provide_package
 from gary.cli.setup.plan import Wishes, has_begun
 from gary.cli.setup.progress import Steps
@@ -26,7 +25,6 @@ The new agents must be up before the old ones replace a home, which takes at lea
 """
 LAST_COPIES_S: Final = 1.5
 """How long the other homes may copy once the first has exited. Its leases leave 12 s until all agents must be back."""
-_FIX: Final = "Correct that and run the command again, or add --force to continue despite it."
 
 
 class Upgrade:
@@ -46,7 +44,7 @@ class Upgrade:
                 host.shell.run("install_the_package")
             self._start(host)
             if problems := self._problems_after([host], self._hosts, accepted):
-                raise _stopped(f"stopped the upgrade after {host.name}, host {index} of {len(hosts)}", problems, _FIX)
+                raise halt(f"stopped the upgrade after {host.name}, host {index} of {len(hosts)}", problems)
 
     def together(self, hosts: Sequence[Host]) -> None:
         """Upgrade ``hosts``, and restart their agents at once. Those that have this version installed keep it."""
@@ -63,7 +61,7 @@ class Upgrade:
             return
         if problems := self._problems_after(hosts, [host for host in self._hosts if host.facts.agent], accepted):
             fix = f"Correct that and run the command again. For the way back, {UPGRADE_GUIDE}."
-            raise _stopped("the agents are upgraded, but the cluster has problems", problems, fix)
+            raise halt("the agents are upgraded, but the cluster has problems", problems, fix)
 
     def _try_migration(self, host: Host) -> None:
         if not host.facts.has_new_package:
@@ -85,7 +83,7 @@ class Upgrade:
         with self._steps.step("all hosts", "checking that the cluster is healthy"):
             accepted = problems_of(hosts) if self._wishes.accepts_problems else {}
             if problems := lasting_problems(hosts, accepted, self._wishes.timeout_s):
-                raise _stopped("cannot start the upgrade: the cluster has problems", problems, _FIX)
+                raise halt("cannot start the upgrade: the cluster has problems", problems)
         return accepted
 
     def _problems_after(self, upgraded: Sequence[Host], asked: Sequence[Host], accepted: Problems) -> list[str]:
@@ -111,7 +109,3 @@ def _restart_together(hosts: Sequence[Host]) -> None:
     on_each(hosts, lambda host: host.shell.run("finish_the_restart"))
     for each in exits:
         each.result()
-
-
-def _stopped(summary: str, problems: Sequence[str], fix: str) -> LongError:
-    return LongError(summary, *(f"  {problem}" for problem in problems), f"  {fix}")

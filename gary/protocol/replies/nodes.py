@@ -134,11 +134,15 @@ class CheckNeedsReply(TypedDict):
 
 
 class StayingSlot(TypedDict):
-    """``fails_over``: another host takes over from a copy if this one goes down."""
+    """``fails_over``: another host takes over from a copy if this one goes down.
+
+    ``needs_host``: it may work with programs on this host that are outside its application.
+    """
 
     application: str
     slot: str
     fails_over: NotRequired[bool]
+    needs_host: NotRequired[bool]
 
 
 class AnchoredSlot(StayingSlot):
@@ -159,7 +163,7 @@ class DrainItem(TypedDict):
 
 @final
 class DrainReply(TypedDict):
-    """An undrain has none of the optional fields.
+    """An undrain has none of the optional fields. Only a dry run has ``leaving``: the replicas to move or stop.
 
     In ``withheld``, the agent locates the deployments whose slots it may not see. The client asks those for their
     ``staying`` slots, and leaves the IDs of the ones that refuse.
@@ -169,18 +173,20 @@ class DrainReply(TypedDict):
     name: str
     drained: bool
     warnings: NotRequired[list[str]]
+    leaving: NotRequired[list[StayingSlot]]
     staying: NotRequired[list[StayingSlot]]
     anchored: NotRequired[list[AnchoredSlot]]
     withheld: NotRequired[list[Location | str]]
 
 
 class DrainNodeReply(TypedDict, total=False):
-    """A node that is not drained reports only that."""
+    """A node that is not drained reports only that, except in a dry run."""
 
     drained: bool
     moving: int
     is_done: bool
     is_stranded: bool
+    leaving: list[StayingSlot]
     staying: list[StayingSlot]
     anchored: list[AnchoredSlot]
     withheld: list[str]

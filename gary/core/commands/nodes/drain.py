@@ -24,6 +24,7 @@ from gary.core.commands.preconditions import check_not_expelled, is_peer, may_vi
 from gary.core.commands.replication.node_removal import groups_without
 from gary.core.deployments.containers.connection_draining import HEARING_S_MAX, Wait
 from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.scheduling.loopback_hosts import loopback_slots
 from gary.core.deployments.scheduling.slot_needs import needs_of
 from gary.core.nodes.drain_progress import (
     LocalSlot,
@@ -81,6 +82,10 @@ def _target(here: CommandedNode, command: Command) -> NodeId:
 
 async def _watch(here: CommandedNode, command: Command[DrainItem], node: NodeId, until: float) -> DrainReply:
     name, is_drained = here.cluster.display_name(node), command.operation is ops.DRAIN
+    if is_drained and command["dry_run"]:
+        report = await _ask(here, command, node, {"dry_run": True})
+        planned: DrainReply = {"node": node, "name": name, "drained": report.get("drained", False)}
+        return _with_staying(here, {**planned, "leaving": report.get("leaving", [])}, report)
     report, shown = await _ask(here, command, node, {"drained": is_drained}), 0
     is_giving_up, told = False, set[str]()
     while report.get("drained") is is_drained:
@@ -162,8 +167,9 @@ class Draining:
                 "the request is not signed with the cluster's current CA key",
                 "if the CA was just rotated, try again in a few seconds",
             )
-        here.advertising.drain_polled()
-        if wanted:
+        if not (is_dry_run := command["dry_run"]):
+            here.advertising.drain_polled()
+        if wanted or is_dry_run:
             states = [each.state for each in here.deployments.values()]
             needs = {
                 need for each in states for own in each.promises_of(here.node) for need in needs_of(each, [own.slot])
@@ -177,7 +183,7 @@ class Draining:
                 what = "drained, and takes no new replicas" if wanted else "no longer drained"
                 here.events.tell("drain", f"this node is {what} (requested on {here.cluster.display_name(asker)})")
                 here.announce_offers()
-        return await self._report(here, command) if here.advertising.is_drained else {"drained": False}
+        return await self._report(here, command) if here.advertising.is_drained or is_dry_run else {"drained": False}
 
     async def _report(self, here: CommandedNode, command: Command) -> DrainNodeReply:
         operator, deployments = command.arguments.get("operator"), here.deployments.values()
@@ -189,9 +195,9 @@ class Draining:
         unfinished, staying = unfinished_slots(deployments, here.node), staying_slots(deployments)
         is_offering = any(needs_another_node(local, here.node) for local in unfinished)
         report: DrainNodeReply = {
-            "drained": True,
+            "drained": here.advertising.is_drained,
             "moving": len(unfinished),
-            "is_done": self._is_done(here, has_unfinished=bool(unfinished)),
+            "is_done": not command["dry_run"] and self._is_done(here, has_unfinished=bool(unfinished)),
             "is_stranded": is_offering and not here.cluster.has_accepting_peer,
             "staying": _describe_staying(here, (local for local in staying if may_see(local.deployment))),
             "withheld": sorted({local.deployment.id for local in staying if not may_see(local.deployment)}),
@@ -207,6 +213,8 @@ class Draining:
         if not all(may_see(local.deployment) for local, _ in anchored):
             report["warnings"].append(f"replicas of other applications need {here.settings.name}, and stay there")
         named = [local for local in unfinished if may_see(local.deployment)]
+        if command["dry_run"]:
+            report["leaving"] = list(map(_describe, named))
         report["obstacles"] = [line for local in named for line in memory_obstacles(here, local)]
         if command["explain"] and named:
             why = await explain_stuck(here, list(dict.fromkeys(local.deployment for local in named)))
@@ -233,7 +241,13 @@ def _signed_message(here: CommandedNode, asker: NodeId, target: NodeId) -> bytes
 def _describe_staying(here: CommandedNode, slots: Iterable[LocalSlot]) -> list[StayingSlot]:
     groups = (group for group in groups_without(here, here.node) if group.fails_over)
     safe = {LocalSlot(group.deployment, slot) for group in groups for slot in group.slots}
-    return [{**_describe(local), "fails_over": True} if local in safe else _describe(local) for local in slots]
+    rows = {local: _describe(local) for local in slots}
+    for local, row in rows.items():
+        if local in safe:
+            row["fails_over"] = True
+        if loopback_slots(local.deployment.state, local.slot):
+            row["needs_host"] = True
+    return list(rows.values())
 
 
 def _describe(local: LocalSlot) -> StayingSlot:

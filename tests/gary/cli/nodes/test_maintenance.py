@@ -18,7 +18,7 @@ def test_drain_prints_its_progress_and_the_replicas_that_stay(agent: AgentDouble
 
     result = gary(agent, "drain", "n1", "--timeout", "5")
 
-    assert commands.given[2:] == [("drain", {"node": "n1", "timeout_s": 5.0})]
+    assert commands.given[2:] == [("drain", {"node": "n1", "timeout_s": 5.0, "dry_run": False})]
     assert (result.exit_code, result.stderr) == (0, "1 replica to move or stop\n")
     assert result.stdout.splitlines()[::2] == ["drained n1", "  shop/db/1"]
     assert json.loads(gary(agent, "drain", "--json").stdout.splitlines()[-1]) == DRAINED

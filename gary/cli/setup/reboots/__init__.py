@@ -1,0 +1,1 @@
+"""``gary setup --reboot``: reboot the hosts of a cluster, one at a time."""
