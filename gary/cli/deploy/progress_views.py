@@ -116,7 +116,8 @@ class ServiceLines:
 
     def _lines(self, status: StatusReply) -> Iterator[tuple[bool, Text]]:
         """Yield whether each service is finished, and its line."""
-        now, rows = self._clock(), dict[str, list[SlotRow]]()
+        now = self._clock()
+        rows: dict[str, list[SlotRow]] = {}
         for row in displayed_slots(status):
             rows.setdefault(row["service"], []).append(row)
         watched = {update["service"] for update in status["updates"] if update["under_way"]}
