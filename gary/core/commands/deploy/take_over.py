@@ -15,7 +15,8 @@ from typing import TYPE_CHECKING, Final
 from gary.core.commands.command import Command
 from gary.core.commands.deploy.gathering import known_hosts
 from gary.core.commands.deploy.plan import DeployPlan
-from gary.core.commands.deploy.take_over_plan import TakeOverPlan, plan_take_over, refuse
+from gary.core.commands.deploy.take_over_plan import TakeOverPlan
+from gary.core.commands.deploy.take_over_planner import plan_take_over, refuse
 from gary.core.commands.deployment_lookup import state_to_deploy
 from gary.core.commands.networks.name_check import check_take_over
 from gary.core.commands.node_interface import CommandedNode
