@@ -22,6 +22,7 @@ from gary.core.deployments.documents.document_compaction import CHANGES_PER_EPOC
 from gary.core.io.certificate_requests import CaCreated
 from gary.core.io.effects import Effect, Reply
 from gary.core.io.io_requests import IoFailure
+from gary.core.journal.keeper import StoredJournals
 from gary.core.messaging.stream_batches import Unpacker
 from gary.core.nodes.agent_restart_grace import WAIT_S
 from gary.core.nodes.node_profile import decode_profile
@@ -234,6 +235,7 @@ class Cluster:
             rng=rng,
             entropy=entropy,
             agent_wait_s=self._agent_wait_s,
+            journals=StoredJournals(dict(host.journals) if any(stored.records.values()) else {}),
         )
 
     def _attach_private_network(self, host: Host, public_key: bytes) -> None:

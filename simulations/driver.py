@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import hashlib
 import random
+import re
 import struct
 from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -29,6 +30,7 @@ from gary.core.io.effects import (
     Persist,
     ReadLogs,
     Reply,
+    SaveJournal,
     SetAlarm,
     StartContainer,
     StopContainer,
@@ -67,6 +69,7 @@ from gary.core.io.io_requests import (
     WatchPaths,
 )
 from gary.core.io.project_requests import StopOthers
+from gary.core.messaging.messages import JournalEntries, JournalMarks, encode
 from gary.core.storage.stored_records import KNOWN_HOSTS, PRESENT_AT
 from gary.daemon.host.host_diagnostics import DIAL_TIMEOUT_S
 from gary.model.errors import StorageFailed
@@ -128,6 +131,8 @@ Input = Callable[[Agent, float], list[Effect]]
 Take = Callable[[Agent, Any, float], list[Effect]]
 """Like ``Input``, but with the input as an argument. This avoids creating a closure for each frequent input."""
 
+_JOURNAL_STARTS = (encode(each)[:4] for each in (JournalEntries("", {}, {}, {}), JournalMarks("", {}, False)))
+_IS_ABOUT_JOURNAL: Final = re.compile(b"(?s).{0,16}(?:%b)" % b"|".join(map(re.escape, _JOURNAL_STARTS))).match
 _TRACE_BUFFER_MAX: Final = 100
 """The number of trace entries that are buffered before they are hashed."""
 
@@ -278,6 +283,7 @@ class Driver:
             Observe: lambda host, life, effect: self._schedule_listing(host, life, 0.0),
             Reply: lambda host, life, effect: host.replies.setdefault(effect.command, []).append(effect),
             Notify: lambda host, life, effect: self._trace_buffer.append(repr(effect.event).encode()),
+            SaveJournal: self._save_journal,
             ReadLogs: self._read_logs,
             StopLogs: lambda host, life, effect: None,
             RequestIo: self._ask,
@@ -288,7 +294,14 @@ class Driver:
     def _send(self, host: Host, life: int, effect: Send) -> None:
         self._trace_buffer.append(effect.frame)
         assert host.agent is not None
-        self._network.send(host.address, host.agent.node, effect.peer, effect.lane, effect.frame)
+        send = self._network.send_aside if _IS_ABOUT_JOURNAL(effect.frame) else self._network.send
+        send(host.address, host.agent.node, effect.peer, effect.lane, effect.frame)
+
+    def _save_journal(self, host: Host, life: int, effect: SaveJournal) -> None:
+        if not effect.chunks:
+            host.journals.pop(effect.scope, None)
+        elif host.storage.failing is None:
+            host.journals[effect.scope] = b"".join(effect.chunks)
 
     def _set_timer(self, host: Host, life: int, effect: SetTimer) -> None:
         host.timers.add(effect.timer.token)

@@ -61,6 +61,7 @@ class Host:
     - ``unwritten``: pending writes, which complete by ``written_at``.
     - ``content_store``: images and blobs. ``files``: files that containers mount. ``data``: what they wrote.
     - ``past``: its usage samples and the logs of its removed containers.
+    - ``journals``: the file of each journal.
     - ``volume_names``: the groups in the last ``KeepVolumeNames``.
     - ``lacks_btrfs``: the host cannot keep snapshots. ``fails_transfers``: other hosts cannot pull them.
     - ``free_disk_share``: how much of its disk is reported as free.
@@ -152,6 +153,7 @@ class Host:
     files: Files = field(default_factory=Files)
     data: HostData = field(default_factory=HostData)
     past: PastFiles = field(default_factory=PastFiles)
+    journals: dict[str, bytes] = field(default_factory=dict)
     volume_names: tuple[GroupNames, ...] = ()
     lacks_btrfs: bool = False
     kept_state_until_s: float | None = None

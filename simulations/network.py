@@ -173,6 +173,7 @@ class Network:
         self._clock = clock
         self._rng = rng
         self._random = rng.random
+        self._random_aside = random.Random(0).random
         self._link = link
         self._between = between
         self._handshake_s = handshake_s
@@ -312,6 +313,21 @@ class Network:
             self._send_join_frame(source, sender, peer, lane, frame)
         else:
             self._transmit(sending, source, sender, peer, lane, frame)
+
+    def send_aside(self, source: str, sender: str, peer: Peer, lane: Lane, frame: bytes) -> None:
+        """Like ``send``, for a frame that no decision waits for. It leaves a seed's other frames and latencies alone.
+
+        It is counted, delayed, reordered and lost, but neither queued nor reported as unreachable.
+        """
+        sending = self._sources.get(source) or self._source(source)
+        sending.frames += 1
+        sending.size_bytes += len(frame)
+        self._refresh_path(path := _Path(self._link), source, peer.address)
+        if path.is_cut or path.refusal is not None or path.target is None or peer.node != path.target.node:
+            return
+        if self._random_aside() >= path.link.loss:
+            low, high = path.link.delay_s
+            self._clock.after(low + (high - low) * self._random_aside(), path.target.received, sender, lane, frame)
 
     def _transmit(self, sending: _Source, source: str, sender: str, peer: Peer, lane: Lane, frame: bytes) -> None:
         path = sending.paths.get(peer.address) or self._path(sending, peer.address)

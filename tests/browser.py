@@ -41,6 +41,16 @@ class Browser:
         features = [{"name": "prefers-color-scheme", "value": scheme}]
         self.driver.execute_cdp_cmd("Emulation.setEmulatedMedia", {"features": features})
 
+    def too_narrow(self) -> list[int]:
+        """Return the widths of the window at which the page or one of its tables scrolls sideways."""
+        script = "return [...document.querySelectorAll('html, .table')].some(it => it.scrollWidth > it.clientWidth)"
+        found = []
+        for width in (320, 360, 480, 600, 700, 769, 830, 900):
+            self.emulate(width)
+            found += [width] * self.driver.execute_script(script)
+        self.emulate(1200)
+        return found
+
     def save(self, path: Path, height_max: int) -> None:
         size = self.driver.execute_cdp_cmd("Page.getLayoutMetrics", {})["cssContentSize"]
         clip = {"x": 0, "y": 0, "width": size["width"], "height": min(height_max, size["height"]), "scale": 1}

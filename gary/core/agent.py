@@ -38,6 +38,7 @@ from gary.core.host.engines import PendingOperation
 from gary.core.host.memory_room import MemorySample
 from gary.core.host_shutdown import HostShutdown
 from gary.core.io.effects import Alarm, Effect, Event, Exit, Reply, SetAlarm
+from gary.core.journal.keeper import StoredJournals
 from gary.core.node import Node
 from gary.core.nodes.advertising import Settings
 from gary.core.nodes.agent_restart_grace import WAIT_S
@@ -87,6 +88,7 @@ class Agent:
         rng: random.Random,
         entropy: Callable[[int], bytes],
         agent_wait_s: float = WAIT_S,
+        journals: StoredJournals | None = None,
     ) -> None:
         self.here = Node(
             settings=settings,
@@ -104,6 +106,7 @@ class Agent:
         self._gossip = Gossip(self.here, self._original.ask)
         self._full_disk = FullDiskStart(self.here, boot)
         self._stored = stored
+        self._journals = journals or StoredJournals()
         self._seeds = boot.peers
 
     def _perform_swim(self, effects: Sequence[SwimEffect]) -> None:
@@ -121,6 +124,7 @@ class Agent:
             self._full_disk.begin()
         for id, stored in self._stored.documents.items():
             here.restore(id, stored, self._full_disk.reason)
+        here.journals.start(self._journals)
         for description in self._stored.set_aside:
             here.events.tell("storage", f"cannot read {description}; kept it under another name")
         here.failures.keep_only(here.deployments)
@@ -135,7 +139,7 @@ class Agent:
             here.restart_grace.start(self._seeds)
         if here.advertising.only_votes:  # On other nodes, the engine's first answer does this.
             here.advertising.publish_soon()
-        self._stored = Stored()
+        self._stored, self._journals = Stored(), StoredJournals()
         here.observe()
         here.advance_purges()
         here.emit([SetAlarm(Alarm("observe", "", 0), OBSERVE_S)])
@@ -154,7 +158,14 @@ class Agent:
     def pause(self, now: float) -> list[Effect]:
         """Tell peers that this agent is about to restart. This must be the last input of the process."""
         self.here.clock.now = now
+        self.here.journals.stop("the agent has stopped; its containers keep running")
         self._gossip.take(self.swim.pause(now))
+        return self._finish()
+
+    def power_off(self, now: float) -> list[Effect]:
+        """Log that the host shuts down. This is the last input in place of ``pause``."""
+        self.here.clock.now = now
+        self.here.journals.stop("the agent has stopped, because the host is shutting down")
         return self._finish()
 
     def prepare_exit(self, now: float, handover_s: float = 0.0) -> list[Effect]:

@@ -23,6 +23,8 @@ from gary.core.messaging.messages import (
     GroupReport,
     GroupReports,
     Invitation,
+    JournalEntries,
+    JournalMarks,
     LedgerStatements,
     MalformedMessage,
     Message,
@@ -107,6 +109,10 @@ class Inbox:
                     here.replicator.received(sender, report)
             case AddressClients():
                 here.addresses.received(sender, message)
+            case JournalEntries():
+                here.journals.received_entries(sender, message)
+            case JournalMarks():
+                here.journals.received_marks(sender, message)
             case Sync(id) | Behind(id) | Snapshot(id) | Gone(id) | OrphanQuery(id) | Released(id) | Without(id):
                 self._received_about_deployment(sender, id, message)
             case Offer(_, id) | Acceptance(_, id) | Acquaintance(id) | Dismissed(id):

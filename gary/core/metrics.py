@@ -29,6 +29,7 @@ def gauges(here: Node) -> dict[str, float]:
         "unwritten": len(here.write_queue) + sum(d.unwritten for d in deployments),
         "engines_away": len(here.engines.away()),
         "events": len(here.events.past),
+        "journals_bytes": sum(journal.stored_bytes for journal in here.journals.by_scope.values()),
         "backup_age_seconds": backup_age_s,
         "backup_check_age_seconds": here.backups.highest_check_age_s(),
         "backups_failing": backups_failing,

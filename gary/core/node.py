@@ -44,8 +44,9 @@ from gary.core.host.conditions import Conditions
 from gary.core.host.engines import Engines
 from gary.core.host.host_checks import EngineChecks, StorageChecks
 from gary.core.images.manager import ContentManager
-from gary.core.io.effects import Effect, Exit, Expel, Observe
+from gary.core.io.effects import Effect, Event, Exit, Expel, Observe
 from gary.core.io.io_requests import IoRequests
+from gary.core.journal.keeper import Journals
 from gary.core.messaging.messages import Gone, Message
 from gary.core.messaging.outbox import Outbox
 from gary.core.messaging.rpc import Requests
@@ -145,7 +146,8 @@ class Node:
         """Further inputs wait behind the current one, and may affect the same deployments."""
         self._continuation = DelayedCall(self.clock, 0.0, self._end_backlog)
         """An input that queues behind the others, and ends by evaluating the deployments that are still waiting."""
-        self.events = EventLog(self.clock, self.emit)
+        self.journals = Journals(self)
+        self.events: EventLog = EventLog(self.clock, self.emit, self.journals.record)
         self.conditions = Conditions(self.clock, self._announce_conditions)
         self.write_queue = WriteQueue(self.next_number, self.emit)
         self.questions = IoRequests(self.next_number, self.emit)
@@ -237,7 +239,7 @@ class Node:
             self.swim,
             self.engines,
             self.advertising,
-            self.events.tell,
+            self._log_about_node,
             self.losses.name_of,
             self.tombstones.awaits,
         )
@@ -533,6 +535,11 @@ class Node:
         self.members_changed(self.node, NodeChange.OFFERS)
         self.evaluate_all()
 
+    def _log_about_node(self, kind: str, message: str, node: NodeId, status: str) -> None:
+        """Log what all nodes learn about ``node``."""
+        host_id = node if status else ""
+        self.events.add(Event(self.clock.wall_s(), kind, message, state=status, host_id=host_id, is_common=True))
+
     def _announce_conditions(self) -> None:
         self.cluster.update_conditions(self.node, self.conditions)
         self.announce_offers()
@@ -631,6 +638,7 @@ class Node:
         # A queued deletion of an earlier copy would delete this document.
         self.write_queue.cancel(DropDocument(id))
         deployment = self.deployments[id] = Deployment(id, document, self, self.clock.now, is_restored=False)
+        self.journals.open(id)
         self.advertising.reservations.invalidate(id)
         for node in document.state.holders:
             if node not in self.cluster.alive:
@@ -690,6 +698,7 @@ class Node:
             self.supply.leave_images(deployment)
         if not last.is_shared_resource:
             writes.append(self.tombstones.note_uses(deployment, *owners))
+        self.journals.close(deployment)
         del self.deployments[deployment]
         self.advertising.forget(deployment)
         self.failures.keep_only(self.deployments)
@@ -749,6 +758,7 @@ class Node:
                 self.supply.look_soon(id)
             else:
                 deployment.evaluate_soon(self.clock.now)
+                self.journals.follow_members(id)
             if not self._touched or not remaining:
                 self.shared_networks.consider()
                 self._consider_managers()
@@ -780,6 +790,8 @@ class Node:
 
     def members_changed(self, node: NodeId, change: NodeChange) -> None:
         """Notify each deployment that a peer has changed, and reconcile only the deployments that are affected."""
+        if change in (NodeChange.CAME, NodeChange.WENT):
+            self.journals.follow_nodes()
         if self.conditions.faults and change is not NodeChange.CAPACITY:
             self.evaluate_all()  # Any node may have become a better place for this node's replicas.
         for id, deployment in list(self.deployments.items()):

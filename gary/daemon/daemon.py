@@ -45,6 +45,7 @@ from gary.core.io.effects import (
     Persist,
     ReadLogs,
     Reply,
+    SaveJournal,
     SetAlarm,
     StartContainer,
     StopContainer,
@@ -60,7 +61,6 @@ from gary.daemon.containers.engine_watch import EngineWatch, Input
 from gary.daemon.containers.resources import HostResources
 from gary.daemon.containers.start_limiter import SLOW_START_S, StartLimiter
 from gary.daemon.data_handlers import HostData
-from gary.daemon.event_file import EventFile
 from gary.daemon.handler_imports import HandlerImports
 from gary.daemon.host.host_location import locate, wait_for_new_address
 from gary.daemon.host.host_watch import SLOW_WRITE_S, WRITE_S_MAX, HostWatch, if_overdue
@@ -68,6 +68,7 @@ from gary.daemon.host.identity_check import IdentityCheck
 from gary.daemon.images.content import HostContent
 from gary.daemon.input_queue import InputQueue
 from gary.daemon.io_handlers import IoHandlers
+from gary.daemon.journal_files import JournalFiles, stored_journals
 from gary.daemon.log_format import configure_logging, print_startup_error
 from gary.daemon.loop_stalls import LoopStalls
 from gary.daemon.networks.cluster_sockets import HostSockets
@@ -95,7 +96,7 @@ from gary.runtime.base import (
 )
 from gary.runtime.errors import LogUnreadable, RuntimeFailure
 from gary.runtime.linux import processes
-from gary.storage.base import DropDocument, Storage, Stored, Table
+from gary.storage.base import Storage, Stored, Table
 from gary.storage.sqlite import make_private
 from gary.text.host_and_port import split_address
 from gossip import (
@@ -226,6 +227,7 @@ class Daemon:
             self._transport.expel(node)
         await self._transport.start(self)
         subnets = lan_subnets()
+        self._journals = JournalFiles(self._config.state_dir / "journals", self._disk)
         self._agent = Agent(
             settings=Settings(
                 name=self._config.name,
@@ -252,15 +254,14 @@ class Daemon:
             rng=random.Random(os.urandom(16)),
             entropy=os.urandom,
             agent_wait_s=self._config.agent_wait_s,
+            journals=stored_journals(self._config.state_dir, self._journals),
         )
         self._io.past.keep_logs(self._agent)
         self._register_metrics()
         _log.info("node %s (%s) is listening on %s", self._config.name, identity.node, self._transport.address)
         self._own_memory = OwnMemory()
         self._agent.clock(time.time() - self._loop.time())
-        effects = self._agent.start(self._loop.time())
-        self._restore_events(self._agent)
-        self._perform(effects)
+        self._perform(self._agent.start(self._loop.time()))
         for engine in self._engines.values():
             for loop in engine.loops():
                 self._spawn(loop)
@@ -280,18 +281,6 @@ class Daemon:
         if self._key_api is not None:
             self._metrics.add_counters("key_api", self._key_api.counters)
             await self._key_api.start()
-
-    def _restore_events(self, agent: Agent) -> None:
-        def held() -> list[str]:
-            return [deployment.name for deployment in agent.deployments.values()]
-
-        past = agent.here.events.past
-        self._events = EventFile(self._config.state_dir / "events.jsonl", self._disk, lambda: past, held)
-        earlier, new = self._events.read(), list(past)
-        past.clear()
-        past.extend(earlier)
-        self._events.rewrite()  # The new events are appended when their effects are performed.
-        past.extend(new)
 
     async def _boot(self, stored: Stored, boot_id: str) -> tuple[Boot, Stored]:
         """Load the node's identity and stored state. On first start, create a new identity and a one-node cluster."""
@@ -358,8 +347,9 @@ class Daemon:
 
     async def close(self) -> None:
         """Shut down the agent. Containers keep running. Unless the host is shutting down, peers wait for a restart."""
-        if self._agent is not None and not self._is_host_shutting_down:
-            self._perform(self._agent.pause(self._loop.time()))
+        if self._agent is not None:
+            last_input = self._agent.power_off if self._is_host_shutting_down else self._agent.pause
+            self._perform(last_input(self._loop.time()))
         await self._close_sockets()
         for task in [*self._tasks, *self._logs.values()]:
             task.cancel()
@@ -520,8 +510,6 @@ class Daemon:
                     loop.call_later(delay_s, self._alarm, alarm)
                 case Persist():
                     self._writes.append(effect)
-                    if any(isinstance(write, DropDocument) for write in effect.writes):
-                        self._events.rewrite()
                     if not self._is_writing:
                         self._is_writing = True
                         self._spawn(self._write())
@@ -535,7 +523,8 @@ class Daemon:
                 case Notify(event):
                     subject = "/".join(part for part in (event.deployment, event.slot) if part)
                     _log.info("%s: %s", f"{event.kind} {subject}".strip(), event.message)
-                    self._events.add(event)
+                case SaveJournal():
+                    self._journals.save(effect)
                 case ReadLogs(stream):
                     self._logs[stream] = loop.create_task(self._read_logs(effect))
                 case StopLogs(stream):

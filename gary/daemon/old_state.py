@@ -7,6 +7,7 @@ import logging
 import time
 from pathlib import Path
 
+from gary.core.io.effects import Event
 from gary.storage.kept_state import delete_kept_state, kept_state, kept_until_s
 from gary.storage.sqlite import SqliteStorage
 
@@ -27,6 +28,15 @@ def open_storage(state_dir: Path) -> SqliteStorage:
         storage.close()
         raise
     return storage
+
+
+def take_old_events(state_dir: Path) -> list[Event]:
+    """Return the events that a release without journals has left, once."""
+    if not (path := state_dir / "events.jsonl").exists():
+        return []
+    from gary.migration.event_file import take_events
+
+    return take_events(path)
 
 
 async def expire_kept_state(state_dir: Path) -> None:

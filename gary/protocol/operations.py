@@ -280,7 +280,7 @@ _GRANT = (Field("operator", text(255)), Field("revoke", flag, False))
 GRANT: Operation[access.GrantReply] = Operation(
     "grant", {_ADMIN: "access.grants:grant"}, f"{_POST}/grant", *_GRANT, traits=_ON_NETWORKS
 )
-_TERMS = (_GRANT[0], Field("role", text(16), None), Field("expires_s", count, None))
+_TERMS = (_GRANT[0], Field("role", text(16), None), Field("expires_s", count, None), Field("name", text(64), None))
 GRANT_ROLE: Operation[access.GrantReply] = Operation(
     "grant_role", {_ADMIN: "access.grants:grant"}, f"{_POST}/grants", *_TERMS, traits=_ON_NETWORKS
 )
@@ -296,7 +296,7 @@ GRANT_PATTERN: Operation[access.GrantReply] = Operation(
     "grant_pattern",
     {_CLUSTER_ADMIN: "access.grants:grant_pattern"},
     "POST /v1/pattern-grants",
-    *(*_GRANT, _TERMS[2], Field("pattern", text(63)), Field("domains", strings, None)),
+    *(*_GRANT, *_TERMS[2:], Field("pattern", text(63)), Field("domains", strings, None)),
     *(Field(name, count, None) for name in ("max_containers", "max_memory_mib", "max_processes")),
     traits=_UNINTERRUPTIBLE,
 )
@@ -384,6 +384,9 @@ PLACEMENT: Operation[placement.PlacementReply] = Operation(
     "placement", {_VIEW: "status.placement_facts:placement_facts"}, f"{_GET}/placement"
 )
 HISTORY: Operation[deploy.HistoryReply] = Operation("history", {_VIEW: "deploy.history:generations"}, f"{_GET}/history")
+CONFIG: Operation[deploy.ConfigReply] = Operation(
+    "config", {_VIEW: "deploy.history:config"}, f"{_GET}/config", Field("generation", count)
+)
 NETWORK: Operation[networks.NetworkReply] = Operation(
     "network",
     {_DEPLOY: "networks.shared_network:network"},
@@ -416,13 +419,23 @@ LOCAL_PAST_HOST_USAGE: Operation[usage.PastUsageReport] = Operation(
     "local_past_host_usage", {_NODE: "status.past_usage:own"}, "", *_PERIOD
 )
 
-_EVENTS = (Field("app", text(255), None), _FOLLOW)
+_EVENTS_SINCE = Field("since", timestamp, None)
+_EVENTS = (
+    Field("app", text(255), None),
+    _FOLLOW,
+    _EVENTS_SINCE,
+    Field("until", timestamp, None),
+    Field("tail", count, None),
+)
 _EVENTS_TRAITS = _STREAMS | _ON_FULL_DISK | _ON_NETWORKS | Trait.ENDS_ON_EXPULSION
 EVENTS: Operation[common.Empty, events.EventRow] = Operation(
     "events", {_VIEW | _CLUSTER_VIEW: "status.events:events"}, "GET /v1/events", *_EVENTS, traits=_EVENTS_TRAITS
 )
-LOCAL_EVENTS: Operation[events.LocalEventsReply, events.EventRow] = Operation(
-    "local_events", {_NODE: "status.events:local_events"}, "", *_EVENTS
+LOCAL_EVENTS: Operation[events.LocalEventsReply, events.JournalPart] = Operation(
+    "local_events", {_NODE: "status.events:local_events"}, "", Field("marks", mapping, None), _FOLLOW
+)
+TIMELINE: Operation[events.TimelineReply] = Operation(
+    "timeline", {_VIEW: "status.events:timeline"}, f"{_GET}/timeline", _EVENTS_SINCE, traits=_ON_FULL_DISK
 )
 
 _LOGS: tuple[Field, ...] = (
@@ -448,12 +461,17 @@ LOCAL_PREVIOUS_LOGS: Operation[containers.LogsReply, containers.LogsItem] = Oper
 _USE_DATA = Field("use_data", strings, None)
 _NEW_DATA = Field("new_data", flag, False)
 _SECRETS = Field("secrets", mapping, None)
+_RELEASE = (
+    *(Field("user", text(64), None), Field("message", text(200), None)),
+    *(Field("commit", text(64), None), Field("has_changes", flag, False)),
+)
 _CHANGE = (_SPEC, _DRY_RUN, _REPLACE, _CREDENTIAL)
 DEPLOY: Operation[deploy.DeployReply] = Operation(
     "deploy",
     {_DEPLOY | _CLUSTER_DEPLOY | _CREATOR: "deploy.deploy:deploy"},
     "POST /v1/deployments",
     *_CHANGE,
+    *_RELEASE,
     Field("take_over", flag, False),
     Field("under_compose", flag, False),
     _SERVICES,
@@ -494,7 +512,7 @@ STOP: Operation[deploy.DeployReply] = Operation(
 START: Operation[deploy.DeployReply] = Operation(
     "start", {_DEPLOY: "deploy.stops:stop_or_start"}, f"{_POST}/start", _SERVICES, Field("resume", flag, False)
 )
-_ROLLBACK = (Field("generation", count, None), Field("expected", text(128), None), _DRY_RUN)
+_ROLLBACK = (Field("generation", count, None), Field("expected", text(128), None), _DRY_RUN, *_RELEASE)
 ROLLBACK: Operation[deploy.DeployReply] = Operation(
     "rollback", {_DEPLOY: "deploy.history:rollback"}, f"{_POST}/rollback", *_ROLLBACK
 )

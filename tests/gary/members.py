@@ -259,10 +259,11 @@ class _Collaborator:
 
 class _Cluster(_Collaborator):
     owners = staticmethod(lambda deployment: ())
-    advertised = room = staticmethod(lambda node: None)
+    advertised = room = last_heard = staticmethod(lambda node: None)
     left = frozenset()
     paths = MappingProxyType({})
     knows = staticmethod(lambda node: True)
+    is_silent = staticmethod(lambda node: False)
     round_trip_s = staticmethod(lambda nodes: 0.0)
 
     @property
@@ -388,10 +389,12 @@ class _Outbox(_Collaborator):
 
 
 class _Events(_Collaborator):
+    written_before_s = running_at_s = 0.0
+
     def add(self, event: Event) -> None:
         self.tell(event.kind, event.message, deployment=event.deployment)
 
-    def tell(self, kind: str, message: str, *, deployment: str = "", slot: Slot = "", state: str = "") -> None:
+    def tell(self, kind: str, message: str, *, deployment: str = "", slot: Slot = "", is_common: bool = False) -> None:
         self._member.told.append(f"{kind}: {message}")
 
 

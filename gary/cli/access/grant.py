@@ -23,7 +23,7 @@ _LIMITS = PreviewLimits()
 
 @subcommand(
     "gary grant shop 5f1c…:9a04…:77e2… --with-shared --role deploy --expires 90d",
-    "gary grant --cluster 5f1c…:03be… --role view",
+    "gary grant --cluster 5f1c…:03be… --role view --name alice",
     "gary grant 'shop-pr-*' 5f1c…:03be… --domain '*.preview.example.com'",
     "gary grant --list",
     "gary grant shop 5f1c… --revoke",
@@ -51,6 +51,10 @@ def grant(
     ] = None,
     expires: Annotated[
         str | None, typer.Option(metavar="DURATION", help="End the access after this time, such as 12h or 90d.")
+    ] = None,
+    name: Annotated[
+        str | None,
+        typer.Option("--name", metavar="NAME", help="A name for the key, which the history, events and --list show."),
     ] = None,
     domains: Annotated[
         list[str] | None,
@@ -135,6 +139,8 @@ def grant(
         raise BadInput(f"invalid role {role!r}: expected view, deploy or admin")
     if (role or expires is not None) and (revoke or as_list):
         raise BadInput("--role and --expires cannot be combined with --revoke or --list")
+    if name and (revoke or as_list or (cluster is not None and not role)):
+        raise BadInput("--name needs a grant with a role, and cannot be combined with --revoke or --list")
     is_pattern = "*" in (app or "")
     if domains and (revoke or as_list or not is_pattern):
         raise BadInput("--domain needs a pattern and a key: gary grant 'shop-pr-*' KEY --domain DOMAIN")
@@ -146,7 +152,7 @@ def grant(
         raise BadInput("a pattern takes no --with-shared, no --list and no role but deploy", hint=hint)
     if role == "view" and with_shared:
         raise BadInput("the role view needs no access to secrets and networks", hint="leave out --with-shared")
-    terms = grants.Terms(role, None if expires is None else parse_duration_s(expires), revoke)
+    terms = grants.Terms(role, None if expires is None else parse_duration_s(expires), revoke, name)
     if terms.expires_s == 0:
         raise BadInput(f"invalid duration {expires!r}: must be more than 0", hint="to end access now, use --revoke")
     if everywhere is not None:
@@ -168,7 +174,7 @@ def grant(
     elif app and operator and is_pattern:
         arguments = {"pattern": app, "domains": domains, "expires_s": terms.expires_s, "revoke": revoke, **limits}
         with progress_message(f"updating access to {app}"):
-            answer = client(context).call(ops.GRANT_PATTERN, operator=without_seed(operator), **arguments)
+            answer = client(context).call(ops.GRANT_PATTERN, operator=without_seed(operator), name=name, **arguments)
         subject = f"its own applications {app}"
     elif app and operator and with_shared:
         change_access(client(context), app, operator, terms, as_json=as_json)
@@ -201,5 +207,5 @@ def _change_cluster(agent: Client, operator: str, terms: "Terms") -> "GrantReply
     with progress_message("updating access to the cluster"):
         if not (terms.role or terms.revoke):
             return agent.call(ops.ADMIT, key=operator)
-        arguments = {"role": terms.role, "expires_s": terms.expires_s, "revoke": terms.revoke}
+        arguments = {"role": terms.role, "expires_s": terms.expires_s, "revoke": terms.revoke, "name": terms.name}
         return with_warnings_printed(agent.call(ops.GRANT_CLUSTER, operator=operator, **arguments))

@@ -42,14 +42,17 @@ class Terms:
     role: str | None = None
     expires_s: int | None = None
     revoke: bool = False
+    name: str | None = None
 
     @property
     def options(self) -> dict[str, object]:
-        return {"--role": self.role, "--expires": self.expires_s and f"{self.expires_s}s", "--revoke": self.revoke}
+        expires = self.expires_s and f"{self.expires_s}s"
+        return {"--role": self.role, "--expires": expires, "--revoke": self.revoke, "--name": self.name}
 
     def apply(self, agent: Client, app: str, operator: str) -> GrantReply:
-        if self.role or self.expires_s:
-            answer = agent.call(ops.GRANT_ROLE, app=app, operator=operator, role=self.role, expires_s=self.expires_s)
+        if self.role or self.expires_s or self.name:
+            terms = {"role": self.role, "expires_s": self.expires_s, "name": self.name}
+            answer = agent.call(ops.GRANT_ROLE, app=app, operator=operator, **terms)
         else:
             answer = agent.call(ops.GRANT, app=app, operator=operator, revoke=self.revoke)
         return with_warnings_printed(answer)
@@ -120,7 +123,7 @@ def print_grants(agent: Client, app: str | None, *, as_json: bool) -> None:
     for row in rows:
         expiry = "expired" if row["expired"] else local_time(row["expires_at"]) if row["expires_at"] else "never"
         scope = " ".join([row["application"] or "(cluster)", *row["domains"]])
-        table.add(scope, row["key"], row["role"], expiry)
+        table.add(scope, [*filter(None, (row.get("name"), row["key"]))], row["role"], expiry)
     show(table if rows else "no grants to show")
     for row in rows:
         if limits := row.get("limits"):

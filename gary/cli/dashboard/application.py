@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+import time
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
 from gary.cli.backups.backup_output import age, status_lines
 from gary.cli.connection.client import Client
 from gary.cli.dashboard.elements import (
     Command,
+    Element,
     Node,
     actions,
     badge,
+    console,
+    fixes,
     lines,
     link,
     meter,
@@ -21,9 +26,11 @@ from gary.cli.dashboard.elements import (
     tag,
     verdict_badge,
 )
+from gary.cli.dashboard.logs import logs_section
 from gary.cli.dashboard.page_data import PageData
-from gary.cli.dashboard.spans import spans_by_slot
-from gary.cli.dashboard.timeline import timeline
+from gary.cli.dashboard.timeline import PERIODS_S, Axis, sentences, timeline
+from gary.cli.dashboard.usage import POINTS, usage_charts
+from gary.cli.deploy.history_output import author_lines, release_lines
 from gary.cli.drills.drill_output import drill_lines
 from gary.cli.networks.addresses_output import port_list
 from gary.cli.output.cells import cell, local_time
@@ -33,23 +40,22 @@ from gary.cli.status.problems_output import causes_with_fixes, other_problem_lin
 from gary.cli.status.protection import loss_lines
 from gary.cli.status.replica_table import displayed_slots, problem_lines
 from gary.core.commands.node_names import counted
-from gary.model.errors import CommandError, ErrorCode
 from gary.model.problem_codes import ProblemCode
 from gary.protocol import operations as ops
 from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
     from gary.protocol.replies.actions import ActionRow
-    from gary.protocol.replies.containers import LogLine
     from gary.protocol.replies.deploy import GenerationRow
+    from gary.protocol.replies.events import TimelineReply
     from gary.protocol.replies.replication import CopyRow, GroupRow
     from gary.protocol.replies.status import AddressRow, ScheduleRow, ServiceRow, SlotRow, StatusReply
+    from gary.protocol.replies.usage import PastUsageReply
 
 REPLICAS_MAX: Final = 100
-LOG_LINES_MAX: Final = 200
-LOG_REPLICAS_MAX: Final = 20
-"""The logs are read again for each refresh, so those of more replicas are shown one replica at a time."""
-EVENTS_SHOWN: Final = 30
+EVENTS_SHOWN: Final = 100
+JOURNAL_PAUSE_S: Final = 1.0
+USAGE_PAUSE_S: Final = 20.0
 _BACKUP_ACTIONS: Final = {"backup": "Back up now", "backups": "List"}
 _DRILL_ACTIONS: Final = {"drill": "From a copy", "drill_backup": "From a backup"}
 _OTHER_ACTIONS: Final = {
@@ -65,8 +71,27 @@ _OTHER_ACTIONS: Final = {
 _BACKUP_STATES: Final[Mapping[str, str]] = {ProblemCode.BACKUP_FAILED: "failed", ProblemCode.BACKUP_OVERDUE: "overdue"}
 
 
-def application_page(data: PageData, app: str, source: str) -> list[Node]:
-    """``source``: the service or slot whose logs to show, or empty for all."""
+@dataclass(frozen=True, slots=True)
+class _View:
+    """What the user has chosen on the page."""
+
+    app: str
+    source: str
+    period: str
+
+    def link(self, text: str, section: str, **attributes: object) -> Element:
+        """Return a link to this view, which scrolls to ``section``."""
+        path = "app", self.app, self.source, f"last={self.period}"
+        return link(text, *filter(None, path), data_scroll=section, **attributes)
+
+    def choice(self, text: str, section: str, chosen: _View) -> Element:
+        key = f"{self.source}/{self.period}" if section == "Logs" else self.period
+        return self.link(text, section, aria_current=str(self == chosen).lower(), data_key=key)
+
+
+def application_page(data: PageData, app: str, source: str, period: str = "hour") -> list[Node]:
+    """``source``: the service or slot whose logs to show, or empty for all. ``period``: that of the timeline."""
+    view = _View(app, source, period)
     status = data.call(ops.STATUS, app=app, brief=True)
     if status is None:
         return [data.placeholder("status", app, True)]
@@ -76,7 +101,9 @@ def application_page(data: PageData, app: str, source: str) -> list[Node]:
     commands = _actions(offered, _OTHER_ACTIONS) if reply else data.placeholder("actions", app, service)
     problems = lines([*causes_with_fixes(status), *problem_lines(status), *other_problem_lines(status)])
     events = data.fetch(
-        ("events", app), lambda agent: [each for each in agent.stream(ops.EVENTS, app=app) if "at" in each]
+        ("events", app),
+        lambda agent: [each for each in agent.stream(ops.EVENTS, app=app, tail=EVENTS_SHOWN) if "at" in each],
+        JOURNAL_PAUSE_S,
     )
     return [
         tag(
@@ -84,18 +111,11 @@ def application_page(data: PageData, app: str, source: str) -> list[Node]:
             verdict_badge(status),
             f" generation {status['generation']}, stored on {counted(status['resilience']['have'], 'host')}",
         ),
-        problems and section("Problems", problems),
+        problems and section("Problems", problems, fixes([*status["problems"], *status["other_problems"]])),
         _addresses(status),
         _services(app, status),
-        section(
-            "Timeline",
-            *(
-                [data.placeholder("events", app)]
-                if events is None
-                else timeline(spans_by_slot(events, status["slots"]), data.time_of("status", app, True))
-            ),
-        ),
-        _replicas(app, status),
+        _timeline(data, view),
+        _replicas(view, status),
         _copies(app, status),
         _losses(data, app) if status.get("replication") else None,
         _backups(status, offered),
@@ -103,12 +123,38 @@ def application_page(data: PageData, app: str, source: str) -> list[Node]:
         _schedules(status),
         _endpoints(data, app, status),
         _history(data, app, offered),
-        _logs(data, app, source, status),
-        section("Events", _console("Events", [tag("div", event_line(each)) for each in events[-EVENTS_SHOWN:]]))
-        if events
-        else None,
+        logs_section(data, source, status, lambda name: replace(view, source=name).choice(name or "all", "Logs", view)),
+        section("Events", console("Events", [tag("div", event_line(each)) for each in events])) if events else None,
         commands and section("Commands", commands),
     ]
+
+
+def _timeline(data: PageData, view: _View) -> Node:
+    app, period_s = view.app, PERIODS_S[view.period]
+
+    def read(agent: Client) -> TimelineReply:
+        return agent.call(ops.TIMELINE, app=app)
+
+    if (reply := data.fetch(("timeline", app), read, JOURNAL_PAUSE_S)) is None:
+        return section("Timeline", data.placeholder("timeline", app))
+
+    def choice(period: str) -> Node:
+        count = sum(each["state"] == "down" for each in filter(Axis.of(reply, period).reaches, reply["outages"]))
+        text = f"last {period}" + (f" ({counted(count, 'outage')})" if count else "")
+        return replace(view, period=period).choice(text, "Timeline", view)
+
+    def read_usage(agent: Client) -> PastUsageReply:
+        return agent.call(ops.PAST_USAGE, app=app, since=time.time() + ahead_s - period_s, points=POINTS)
+
+    ahead_s = reply["now"] - data.time_of("timeline", app)  # Of the agent's clock.
+    axis, usage = Axis.of(reply, view.period), data.fetch(("usage", app, period_s), read_usage, USAGE_PAUSE_S)
+    return section(
+        "Timeline",
+        tag("nav.choices", *map(choice, PERIODS_S), aria_label="Period of the timeline"),
+        *timeline(reply, axis),
+        tag("div.outages", *sentences(reply, axis)),
+        *(usage_charts(usage, axis) if usage else [data.placeholder("usage", app, period_s)]),
+    )
 
 
 def _actions(offered: Iterable[ActionRow], labels: Mapping[str, str]) -> Node:
@@ -165,9 +211,9 @@ def _services(app: str, status: StatusReply) -> Node:
     return section("Services", table(f"Services of {app}", headings, map(row, status["services"])))
 
 
-def _replicas(app: str, status: StatusReply) -> Node:
+def _replicas(view: _View, status: StatusReply) -> Node:
     def row(slot: SlotRow) -> list[Node]:
-        logs = link("Logs", "app", app, slot["slot"], data_scroll="Logs", aria_label=f"Logs of {slot['slot']}")
+        logs = replace(view, source=slot["slot"]).link("Logs", "Logs", aria_label=f"Logs of {slot['slot']}")
         state = badge(_shortfall(status), "unassigned") if slot["state"] == "unassigned" else badge(slot["state"])
         generation, reason = str(slot["generation"] or ""), cell(slot["reason"])
         return [slot["slot"], state, slot["node_name"], generation, str(slot["restarts"]), reason, logs]
@@ -175,7 +221,7 @@ def _replicas(app: str, status: StatusReply) -> Node:
     slots = sorted(displayed_slots(status), key=lambda slot: slot["state"] in ("healthy", "completed"))
     hidden = max(0, len(slots) - REPLICAS_MAX) + sum(status["unlisted"].values())
     headings = ("Replica", "State", "Host", "Generation", "Restarts", "Reason", "Logs")
-    more = note(f"{hidden} more: ", Command(shell_command("gary status {} --json", app))) if hidden else None
+    more = note(f"{hidden} more: ", Command(shell_command("gary status {} --json", view.app))) if hidden else None
     return section("Replicas", table("Replicas", headings, map(row, slots[:REPLICAS_MAX])), more) if slots else None
 
 
@@ -261,58 +307,11 @@ def _history(data: PageData, app: str, offered: Iterable[ActionRow]) -> Node:
     def row(each: GenerationRow) -> list[Node]:
         changes = lines(f"{change['service']}: {change['detail'] or change['action']}" for change in each["changes"])
         rollback = rollbacks.get(each["generation"])
-        action = tag("span.whole", f"{each['action'] or 'change'} on {each['host']}")
-        return [str(each["generation"]), local_time(each["at"]), action, badge(each["outcome"]), changes, rollback]
+        action = tag("span.whole", each["action"] or "change")
+        what, by = lines([action, *(tag("samp", line) for line in release_lines(each))]), lines(author_lines(each))
+        return [str(each["generation"]), local_time(each["at"]), what, by, badge(each["outcome"]), changes, rollback]
 
     if (answer := data.call(ops.HISTORY, app=app)) is None:
         return section("History", data.placeholder("history", app))
-    headings = ("Generation", "When", "What", "Outcome", "Changes", "Go back")
+    headings = ("Generation", "When", "What", "By", "Outcome", "Changes", "Go back")
     return section("History", table("History", headings, map(row, answer["generations"])))
-
-
-def _logs(data: PageData, app: str, source: str, status: StatusReply) -> Node:
-    slots = [row["slot"] for row in status["slots"] if row["node"] and source in ("", row["service"], row["slot"])]
-    shown = source if len(slots) <= LOG_REPLICAS_MAX else slots[0]
-    service, _, index = shown.partition("/")
-
-    def read(agent: Client) -> list[LogLine]:
-        arguments = {"app": app, "service": service or None, "index": index or None, "tail": LOG_LINES_MAX // 4}
-        try:
-            items = [item for item in agent.stream(ops.LOGS, **arguments, timestamps=True) if "line" in item]
-        except CommandError as error:
-            if error.code is not ErrorCode.NOT_FOUND:  # No replica is running.
-                raise
-            return []
-        return newest_lines(items)
-
-    items = data.fetch(("logs", app, shown), read)
-    names = ["", *(each["name"] for each in status["services"]), *([source] if "/" in source else ())]
-    choices = (
-        link(name or "all", "app", app, name, aria_current=str(name == source).lower(), data_scroll="Logs")
-        for name in names
-    )
-    rows = [tag("div", tag("b", item["slot"]), " ", tag("samp", item["line"])) for item in items or ()]
-    return section(
-        "Logs",
-        tag("nav.choices", *choices, aria_label="Source of the logs"),
-        note(f"Only {shown} is shown, of {len(slots)} replicas.") if shown != source else None,
-        data.placeholder("logs", app, shown) if items is None else _console("Logs", rows or ["No output."]),
-    )
-
-
-def newest_lines(items: Iterable[LogLine]) -> list[LogLine]:
-    """Return an equal share of the newest lines of each output, so that no replica or clock pushes out another's.
-
-    Lines without a time are aligned at their ends.
-    """
-    outputs: dict[tuple[str, str, str], list[LogLine]] = {}
-    for item in items:
-        outputs.setdefault((item["slot"], item["node_name"], item["stream"]), []).append(item)
-    share = max(1, LOG_LINES_MAX // max(1, len(outputs)))
-    kept = [(-later, item) for own in outputs.values() for later, item in enumerate(reversed(own[-share:]))]
-    kept.sort(key=lambda each: (each[1].get("timestamp", ""), each[0], each[1]["slot"], each[1]["stream"]))
-    return [item for _, item in kept]
-
-
-def _console(label: str, rows: Sequence[Node]) -> Node:
-    return tag("div.console", *rows, tabindex=0, role="region", aria_label=label)

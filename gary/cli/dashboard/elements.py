@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, TypeAlias
@@ -10,6 +11,7 @@ from urllib.parse import quote
 from gary.cli.status.verdict_output import has_caveat, verdict_word
 
 if TYPE_CHECKING:
+    from gary.protocol.replies.problems import ProblemRow
     from gary.protocol.replies.status import Verdict
 
 _KINDS: Final = {
@@ -20,6 +22,11 @@ _KINDS: Final = {
 }
 _SYMBOLS: Final = {"good": "✓", "bad": "✕", "off": "○", "pending": "◆"}
 _ROWS_SHOWN: Final = 20
+_COMMAND: Final = re.compile(
+    r"'(?P<quoted>(?:gary|docker|systemctl|journalctl) [^']*[^' ])'(?P<elsewhere> (?:on|there)\b)?(?=[ ,;.)]|$)"
+    r"|(?:^|: )(?P<last>gary [^;]+)"
+)
+"""Matches a command in advice. It is in quotes, or follows a colon."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,9 +38,13 @@ class Element:
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """A ``gary`` command. It gets the options with which the dashboard was started, and a button that copies it."""
+    """A ``gary`` command. It gets the options with which the dashboard was started, and a button that copies it.
+
+    One that ``is_for_other_host`` gets no options.
+    """
 
     line: str
+    is_for_other_host: bool = False
 
 
 Node: TypeAlias = "Element | Command | str | None"
@@ -52,7 +63,7 @@ def plain(node: Node, shown: Callable[[str], str], suggested: Callable[[str], st
     ``suggested`` skips a ``samp``, which is the output of a container.
     """
     if isinstance(node, Command):
-        line, suggested = shown(suggested(node.line)), str
+        line, suggested = shown(node.line if node.is_for_other_host else suggested(node.line)), str
         button = tag("button", "Copy", type="button", data_copy=line, aria_label=f"Copy {line}")
         node = tag("span.command", tag("code", line), button)
     if not isinstance(node, Element):
@@ -63,7 +74,7 @@ def plain(node: Node, shown: Callable[[str], str], suggested: Callable[[str], st
 
 
 def link(text: Node, *path: str, **attributes: object) -> Element:
-    return tag("a", text, href="#/" + "/".join(quote(part, safe="") for part in path), **attributes)
+    return tag("a", text, href="#/" + "/".join(quote(part, safe="=") for part in path), **attributes)
 
 
 def kind_of(state: str) -> str:
@@ -96,17 +107,42 @@ def table(label: str, headings: Sequence[str], rows: Iterable[Sequence[Node]]) -
         tag(
             "tr",
             tag("th", first, scope="row"),
-            *(tag("td", cell or None, data_label=heading) for heading, cell in zip(headings[1:], rest, strict=True)),
+            *(
+                tag("td", cell or None, data_label=heading, data_key=heading)
+                for heading, cell in zip(headings[1:], rest, strict=True)
+            ),
+            data_key=_text(first),
         )
         for first, *rest in rows
     )
     whole = tag("table", tag("thead", head), tag("tbody", *body), aria_label=label)
-    return tag("div.long", whole, tabindex=0, role="region", aria_label=label) if len(rows) > _ROWS_SHOWN else whole
+    if len(rows) > _ROWS_SHOWN:
+        return tag("div.table.long", whole, tabindex=0, role="region", aria_label=label, data_key=label)
+    return tag("div.table", whole, data_key=label)
+
+
+def _text(node: Node) -> str:
+    if isinstance(node, Element):
+        return "".join(map(_text, node.children))
+    return node.line if isinstance(node, Command) else node or ""
+
+
+def console(label: str, rows: Sequence[Node]) -> Element:
+    """Return lines that follow their end, unless the user has scrolled up."""
+    return tag("div.console", *rows, tabindex=0, role="region", aria_label=label, data_key=label)
+
+
+def fixes(problems: Iterable[ProblemRow]) -> Element | None:
+    """Return the commands in the fixes of ``problems``."""
+    found = (match for row in problems for match in _COMMAND.finditer(row["fix"]))
+    commands = dict.fromkeys(Command(each["quoted"] or each["last"], bool(each["elsewhere"])) for each in found)
+    items = [tag("div", each, data_key=each.line) for each in commands]
+    return tag("div.fixes", *items, data_key="fixes") if items else None
 
 
 def section(title: str, *children: Node) -> Element:
     """Return a titled part of a page. Its key lets it keep its element while other sections come and go."""
-    return tag("section", tag("h2", title), *children, data_key=title)
+    return tag("section", tag("h2", title, tabindex=-1), *children, data_key=title)
 
 
 def note(*children: Node) -> Element:
@@ -120,5 +156,5 @@ def lines(texts: Iterable[Node]) -> Element | None:
 
 def actions(rows: Iterable[tuple[str, str]]) -> Element | None:
     """Return a list of what one can do, each with its command."""
-    pairs = [tag("div", tag("dt", what), tag("dd", Command(line))) for what, line in rows]
-    return tag("dl.actions", *pairs) if pairs else None
+    pairs = [tag("div", tag("dt", what), tag("dd", Command(line)), data_key=what) for what, line in rows]
+    return tag("dl.actions", *pairs, data_key="actions") if pairs else None

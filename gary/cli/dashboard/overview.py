@@ -12,6 +12,7 @@ from gary.cli.dashboard.elements import (
     Node,
     actions,
     badge,
+    fixes,
     lines,
     link,
     meter,
@@ -38,6 +39,7 @@ if TYPE_CHECKING:
     from gary.protocol.replies.status import SummaryReply
 
 _COLUMNS = ("Application", "State", "Healthy", "Address", "If a host dies", "Last backup", "Attention", "Stored on")
+_FIXES_SHOWN = 3
 _LIVE = ("alive", "suspect")
 
 
@@ -130,7 +132,8 @@ def _row(row: SummaryReply, outcome: str | None) -> list[Node]:
         [f"{counted(row['stopped'], 'service')} stopped"] if row["stopped"] and verdict_word(row) != "stopped" else []
     )
     healthy = f"{row['healthy']} of {row['wanted']}"
-    attention = lines((*_attention(row), *stopped))
+    texts = lines((*_attention(row), *stopped))
+    attention = texts and tag("div", texts, fixes([*row["problems"], *row["other_problems"]][:_FIXES_SHOWN]))
     name = link(row["name"], "app", row["name"])
     protection = outcome, backup_age(row)
     return [name, verdict_badge(row), healthy, _address(row), *protection, attention, listed(row["members"], 3)]
@@ -152,7 +155,12 @@ def _host_row(data: PageData, node: NodeRow, load: HostStats | None) -> list[Nod
     name, is_live = node["name"], node["status"] in _LIVE
     state = badge("drained" if is_live and node["drained"] else node["status"])
     if problems := node["problems"]:
-        state = tag("span", badge("degraded", "faulty"), tag("small", "; ".join(row["cause"] for row in problems)))
+        state = tag(
+            "span",
+            badge("degraded", "faulty"),
+            tag("small", "; ".join(row["cause"] for row in problems)),
+            fixes(problems),
+        )
     cpu: Node = None
     memory: Node = None
     if is_live and load and load["cpu_percent"] is not None:

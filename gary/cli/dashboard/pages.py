@@ -10,10 +10,13 @@ from gary.cli.dashboard.feeds import Agents, Feeds
 from gary.cli.dashboard.losses import loss_page, losses_page
 from gary.cli.dashboard.overview import overview_page
 from gary.cli.dashboard.page_data import PageData
+from gary.cli.dashboard.timeline import PERIODS_S
 from gary.cli.output.cells import local_time
 from gary.cli.output.slot_labels import SlotLabels
 from gary.model.errors import CommandError
 from gary.text.printable import printable
+
+_PERIODS = {f"last={period}": period for period in PERIODS_S}
 
 
 def render(path: list[str], agents: Agents, feeds: Feeds, suggested: Callable[[str], str]) -> dict[str, object]:
@@ -41,6 +44,8 @@ def _page(path: list[str], data: PageData) -> tuple[str, list[Node]]:
     match path:
         case []:
             return "Overview", overview_page(data)
+        case ["app", name, *source, last] if len(source) <= 1 and last in _PERIODS:
+            return name, application_page(data, name, "".join(source), _PERIODS[last])
         case ["app", name, *source] if len(source) <= 1:
             return name, application_page(data, name, "".join(source))
         case ["what-if"]:

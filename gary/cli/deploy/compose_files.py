@@ -64,6 +64,12 @@ class ComposeSelection:
             raise BadInput(f"invalid {_DISABLE_ENV_FILE}: expected true or false")
         return not is_disabled
 
+    @property
+    def directory(self) -> Path | None:
+        """The directory of the first Compose file, or None if that is standard input."""
+        first = (self.files or default_files(Path(), self.lookup))[0]
+        return None if first == _STANDARD_INPUT else first.parent
+
     def deploy_command(self, flags: Mapping[str, object]) -> str:
         """Return the shell command that deploys the same application again, with the additional ``flags``."""
         argument, merged = (self.files, ()) if len(self.files) == 1 else ((), self.files)

@@ -26,6 +26,9 @@ if TYPE_CHECKING:
 
 WAIT_TIMEOUT_S = 300.0
 INTERRUPTED_CHANGE = "interrupted; the change may have been applied anyway"
+Message = Annotated[
+    str | None, typer.Option("--message", "-m", metavar="TEXT", help="A line about this release, for 'gary history'.")
+]
 Detach = Annotated[
     bool, typer.Option("--detach", "-d", help="Do not wait for containers to become healthy or for jobs to finish.")
 ]

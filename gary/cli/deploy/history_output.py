@@ -12,9 +12,22 @@ from gary.cli.output.styles import styled_state
 from gary.cli.output.tables import TextTable
 
 if TYPE_CHECKING:
-    from gary.protocol.replies.deploy import HistoryReply
+    from gary.protocol.replies.deploy import GenerationRow, HistoryReply
 
 _KEY_SHOWN = 8
+_COMMIT_SHOWN = 10
+
+
+def author_lines(row: GenerationRow) -> list[str]:
+    """Return who gave the command, and on which host."""
+    key = (row["operator"] or "")[:_KEY_SHOWN]
+    return [*filter(None, (row.get("key_name") or row.get("user"), row["host"], key))]
+
+
+def release_lines(row: GenerationRow) -> list[str]:
+    commit, message = row.get("commit"), row.get("message")
+    changes = " with uncommitted changes" if row.get("has_changes") else ""
+    return [*filter(None, (message and f'"{message}"', commit and f"commit {commit[:_COMMIT_SHOWN]}{changes}"))]
 
 
 def history_page(answer: HistoryReply) -> RenderableType:
@@ -25,10 +38,11 @@ def history_page(answer: HistoryReply) -> RenderableType:
         table.add(
             f"{row['generation']}{mark}",
             local_time(row["at"]),
-            [row["host"], *([key[:_KEY_SHOWN]] if (key := row["operator"]) else ())],
+            author_lines(row),
             styled_state(row["outcome"]),
             [
                 *filter(None, [row["action"]]),
+                *release_lines(row),
                 *change_lines(row["changes"]),
                 *(f"lost against generation {each}" for each in winners),
             ],

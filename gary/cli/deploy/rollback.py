@@ -8,12 +8,14 @@ from gary.cli.deploy.deploy_steps import (
     INTERRUPTED_CHANGE,
     WAIT_TIMEOUT_S,
     Detach,
+    Message,
     Timeout,
     explain_ctrl_c,
     print_changes,
     wait_and_report,
     warn_before_change,
 )
+from gary.cli.deploy.release_origin import author
 from gary.cli.options import App, AsJson, Yes, client
 from gary.cli.subcommands import subcommand
 from gary.cli.terminal import confirm, print_stderr, progress_message
@@ -38,6 +40,7 @@ def rollback(
         ),
     ] = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Show the changes without making them.")] = False,
+    message: Message = None,
     yes: Yes = False,
     detach: Detach = False,
     timeout_s: Timeout = WAIT_TIMEOUT_S,
@@ -49,7 +52,7 @@ def rollback(
     migrations, do not run again. If the rollback would bring back an old value of a secret, the command says so first,
     and asks in a terminal.
     """
-    agent, app = client(context), app.lower()
+    agent, app, origin = client(context), app.lower(), author(message)
     with progress_message(f"planning the rollback of {app}"):
         plan = agent.call(ops.ROLLBACK, app=app, generation=generation, dry_run=True)
     target, merged = plan["to_generation"], ", ".join(map(str, plan.get("merged_with", ())))
@@ -62,7 +65,9 @@ def rollback(
         return
     warned = warn_before_change(plan)
     with progress_message(f"rolling back {app}"), explain_ctrl_c(INTERRUPTED_CHANGE, app):
-        answer = agent.call(ops.ROLLBACK, app=app, generation=None if merged else target, expected=plan["from_stamp"])
+        answer = agent.call(
+            ops.ROLLBACK, app=app, generation=None if merged else target, expected=plan["from_stamp"], **origin
+        )
     print_changes(answer, as_json, dry_run=False, warned=warned)
     _warn_of_left_edits(answer, as_json)
     if not detach:

@@ -17,4 +17,6 @@ def event_line(item: EventRow | Gap) -> str:
         return f"({item['lost']} events were dropped in transit)"
     subject = "/".join(filter(None, (item["deployment"], item["slot"])))
     fields = [local_time(item["at"]), item["node_name"] or short_id(item["node"]), item["kind"], subject]
-    return "  ".join(filter(None, fields)) + f": {cell(item['message'])}"
+    times = f"{item['count']} times, " if "count" in item else ""
+    until = f" ({times}until {local_time(item['until'])})" if "until" in item else ""
+    return "  ".join(filter(None, fields)) + f": {cell(item['message'])}{until}"

@@ -48,6 +48,11 @@ class KeyAccess:
         valid = filter(self._is_valid, grants)
         return max(valid, key=lambda grant: (grant.role, grant.expires_s or math.inf), default=None)
 
+    def name_of(self, key: bytes, state: State | None) -> str:
+        """Return the name that an admin has given the key, for the deployment ``state`` or else for the cluster."""
+        named = (each for each in (*self.all_grants(key, state), *self._patterns(key)) if each.name)
+        return next((each.name for each in named), "")
+
     def patterns(self, key: bytes, name: str | None = None) -> list[PatternGrant]:
         """Return the key's valid grants for patterns: all, or those with which it may create or manage ``name``."""
         state = None if name is None else self._state_of(name)

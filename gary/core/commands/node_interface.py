@@ -26,6 +26,7 @@ from gary.core.host.engines import Engines
 from gary.core.images.manager import ContentManager
 from gary.core.io.effects import Effect
 from gary.core.io.io_requests import IoRequests
+from gary.core.journal.keeper import Journals
 from gary.core.messaging.rpc import Requests
 from gary.core.networks.floating.manager import AddressManager
 from gary.core.networks.networking import Networking
@@ -74,6 +75,7 @@ class CommandedNode(Protocol):
     counters: Counter[str]
     clock: Clock
     events: EventLog
+    journals: Journals
     requests: Requests
     questions: IoRequests
     tasks: Tasks

@@ -59,6 +59,7 @@ from gary.core.deployments.scheduling.placement import requirement
 from gary.core.deployments.scheduling.volunteer_search import Placement, Recruitment
 from gary.core.deployments.status.member_losses import MemberLosses
 from gary.core.deployments.status.problem_log import ProblemLog
+from gary.core.deployments.status.replica_log import ReplicaLog
 from gary.core.deployments.updates.holdings import held_host_ports
 from gary.core.deployments.volumes.data_check import unheard_owners
 from gary.core.deployments.volumes.data_gate import DataGate
@@ -125,7 +126,8 @@ class Deployment:
         self.inviter = Inviter(id, here, store, self.peers, sync, self.epochs, self.departure, self.view, self.evaluate)
         self._node = here
         self._notices = DeployNotices(here, document.state)
-        self._losses = MemberLosses(here)
+        self._losses = MemberLosses(here, document.state)
+        self._replicas = ReplicaLog(here, document.state, slots.operations)
         self._problems = ProblemLog(here)
         self._deploys = AutomaticDeploys(id, here, store, sync, self.view)
         self._retained_data = RetainedDataReport(id, here, store, sync, self.view)
@@ -421,6 +423,7 @@ class Deployment:
             self._finish_removal(now, wake_up)
         elif self.sync.is_leaving or self.departure.is_gone(state):
             self.departure.leave(now)
+            self._replicas.log_promises(self.state, self.view())
             if self.departure.finish(now):
                 self._drop_document()
         elif state.spec is not None:
@@ -474,6 +477,7 @@ class Deployment:
         self.sync.check_synced(now, wake_up)
         self.sync.check_synced_with_all(now, wake_up)
         self.departure.record_membership(state, draft)
+        self._replicas.log_exits(state, view, containers)
         due = self.resting.begin(state, view, containers, now)
         self._record_promises(state, view, containers, due, draft, now, wake_up)
         if state.is_shared_resource and self.sync.is_synced:
@@ -485,12 +489,13 @@ class Deployment:
             self.local_slots.admission.claim(draft, state, view, slot)
         self._claim_addresses(state, view, own, draft, now)
         self.inviter.write_and_invite(draft, placement, now)
+        self._replicas.log_promises(self.state, view)
         self._supervisor.operate(self.view(), containers, self.resting.skipped, now, wake_up)
         if state.stopped_services and self.sync.is_synced:
             self._stop_order.report_exits(now)
         if self.state is not state:  # A one-off container may have got its addresses.
             self.local_slots.one_offs.advance(self.state, now, wake_up)
-        self._losses.consider(self.state, view)
+        self._losses.consider(self.state, view, has_waited=self.sync.is_synced_with_all)
         self._problems.consider(self.id, self.state, view, wake_up)
         self.departure.consider(view, containers, now, wake_up)
 
@@ -567,6 +572,7 @@ class Deployment:
 
     def _drop_document(self) -> None:
         self._is_dropped = True
+        self._replicas.log_departure(self.state)
         self._node.leave_deployment(self.id)
 
     # For commands and the node's other components

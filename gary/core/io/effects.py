@@ -94,10 +94,11 @@ class Reply:
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """An entry in the node's event log, as shown by ``gary events``. ``at_s`` is Unix time on this node.
+    """Something that has happened, as shown by ``gary events``. ``at_s`` is Unix time on this node.
 
-    ``state`` is the new state of ``slot`` on this node. Or it is ``lost`` or ``back``, for another ``host`` that was
-    running ``slots``.
+    ``state`` is the new state of ``slot`` on this node, and ``health`` what that means for clients. Or it is the
+    ``Presence`` of this node, or of another ``host`` that was running ``slots``. That one was last known to run at
+    ``since_s``. ``is_common``: other nodes log the same fact.
     """
 
     at_s: float
@@ -108,6 +109,22 @@ class Event:
     state: str = ""
     host: str = ""
     slots: tuple[str, ...] = ()
+    host_id: NodeId = ""
+    health: str = ""
+    since_s: float = 0.0
+    is_common: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class SaveJournal:
+    """Effect that makes the file of a journal hold ``chunks``, or deletes it if there are none. It has no answer.
+
+    The file has the first ``saved`` ones already, unless an earlier write has failed.
+    """
+
+    scope: str
+    chunks: tuple[bytes, ...]
+    saved: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -164,6 +181,7 @@ Effect = (
     | Observe
     | Reply
     | Notify
+    | SaveJournal
     | ReadLogs
     | StopLogs
     | RequestIo

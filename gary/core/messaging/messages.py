@@ -22,6 +22,7 @@ from gary.core.host.capabilities import Capabilities
 from gary.core.host.host_policy import Policy
 from gary.core.host.memory_room import MemoryRoom
 from gary.core.host.resources import AvailableResources, Requirement
+from gary.core.io.journal_entries import Marks, Rows, checked_marks, checked_rows
 from gary.model import formats
 from gary.model.errors import GaryError
 from gary.model.identity import DeploymentId, NodeId, Slot, is_node_id
@@ -305,6 +306,28 @@ class GroupReports:
     reports: tuple[GroupReport, ...]
 
 
+@dataclass(frozen=True, slots=True)
+class JournalEntries:
+    """Message with the ``rows`` of each stream of a journal that are above ``after`` and up to ``upto``.
+
+    ``deployment`` is empty for the cluster's journal. The answer is ``JournalMarks``.
+    """
+
+    deployment: str
+    after: Marks
+    upto: Marks
+    rows: Rows
+
+
+@dataclass(frozen=True, slots=True)
+class JournalMarks:
+    """Message that says how far the sender has some streams of a journal, or with ``is_whole`` all that it has."""
+
+    deployment: str
+    marks: Marks
+    is_whole: bool
+
+
 Message = (
     Sync
     | Gone
@@ -333,6 +356,8 @@ Message = (
     | GroupReport
     | GroupReports
     | AddressClients
+    | JournalEntries
+    | JournalMarks
 )
 
 
@@ -567,6 +592,8 @@ _KINDS: dict[int, tuple[type[Message], tuple[_Reader, ...]]] = {
     26: (GroupReport, (_id, _text, _list)),
     27: (GroupReports, (_group_reports,)),
     28: (AddressClients, (_id, _text, _number, bytes_from)),
+    29: (JournalEntries, (_text, checked_marks, checked_marks, checked_rows)),
+    30: (JournalMarks, (_text, checked_marks, _is_true)),
 }
 """Each message class by its number, with the readers of its fields in order.
 

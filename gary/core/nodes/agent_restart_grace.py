@@ -111,6 +111,7 @@ class AgentRestartGrace:
                 self._events.tell(
                     "member",
                     f"the agent on {name} is down but its host is up; waiting {left_s:.0f} s for it to restart",
+                    is_common=True,
                 )
                 self._evaluate_all(node)
             self._clock.after(min(left_s, LOOK_AGAIN_S), lambda at: self._probe(address, node, since_s))

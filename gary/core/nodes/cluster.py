@@ -52,7 +52,8 @@ class Cluster:
 
     ``alive`` maps every node that is considered alive to its boot epoch, in order of arrival. ``revision`` grows
     with every change other than of free capacity or suspicion, so that results derived from ``view`` can be cached.
-    ``faults``, ``overloads`` and ``unreachable``: see ``ClusterView``.
+    ``faults``, ``overloads`` and ``unreachable``: see ``ClusterView``. ``tell(kind, message, node, status)`` logs an
+    event about a node, with its status if that has changed.
     """
 
     def __init__(
@@ -62,7 +63,7 @@ class Cluster:
         swim: Swim,
         engines: Engines,
         advertising: Advertising,
-        tell: Callable[[str, str], None],
+        tell: Callable[[str, str, NodeId, str], None],
         stored_name: Callable[[NodeId], str],
         awaits_purge: Callable[[DeploymentId, NodeId], bool] = lambda deployment, node: False,
     ) -> None:
@@ -197,7 +198,7 @@ class Cluster:
             self._judge_format(node, profile)
         if node in self._unnamed:
             self._unnamed.discard(node)
-            self._log_event("member", f"node {profile.name} is {Status.ALIVE.value}")
+            self._log_event("member", f"node {profile.name} is {Status.ALIVE.value}", node, Status.ALIVE.value)
         if before is None or before.features != profile.features or host_epoch != self.host_epoch(node):
             self.revision += 1
             return NodeChange.OFFERS
@@ -207,9 +208,11 @@ class Cluster:
         if profile.reads != self._advertising.format:
             self.refused[node] = profile.version
             cause = too_old(profile.name, profile.version)
-            self._log_event("upgrade", f"refusing to work with a node: {cause}; {UPGRADE_THAT_NODE}")
+            self._log_event("upgrade", f"refusing to work with a node: {cause}; {UPGRADE_THAT_NODE}", node, "")
         elif self.refused.pop(node, None) is not None:
-            self._log_event("upgrade", f"working with node {profile.name} again: it runs Gary {profile.version}")
+            self._log_event(
+                "upgrade", f"working with node {profile.name} again: it runs Gary {profile.version}", node, ""
+            )
 
     def update_conditions(self, node: NodeId, report: Profile | Conditions | None) -> None:
         """Store what ``node`` reports about its host and its paths. Views share the mappings, so they are replaced."""
@@ -237,16 +240,17 @@ class Cluster:
             self.revision += 1
             self.overloads = {each: found for each, found in {**self.overloads, node: overloads}.items() if found}
             for new in (each for each in overloads if each not in before):
-                self._log_event("condition", f"node {self.display_name(node)}: {new.cause}; on that host, {new.fix}")
+                message = f"node {self.display_name(node)}: {new.cause}; on that host, {new.fix}"
+                self._log_event("condition", message, node, "")
 
     def _log_faults(self, node: NodeId, faults: Sequence[HostFault], errors: Mapping[HostFault, str]) -> None:
         name, before = self.display_name(node), self.faults.get(node, ())
         for fault in HostFault:
             if fault in faults and fault not in before:
                 detail = f" ({errors[fault]})" if fault in errors else ""
-                self._log_event("condition", f"node {name}: {fault.cause}{detail}; on that host, {fault.fix}")
+                self._log_event("condition", f"node {name}: {fault.cause}{detail}; on that host, {fault.fix}", node, "")
             elif fault in before and fault not in faults:
-                self._log_event("condition", f"node {name} has recovered from this fault: {fault.cause}")
+                self._log_event("condition", f"node {name} has recovered from this fault: {fault.cause}", node, "")
 
     def _profile_epoch(self, node: NodeId) -> int:
         """Return the boot epoch (agent start count) in which ``node`` last published its profile, or 0."""
@@ -323,7 +327,7 @@ class Cluster:
             self._unnamed.add(node)
             return
         self._unnamed.discard(node)
-        self._log_event("member", f"node {self.display_name(node)} is {status.value}")
+        self._log_event("member", f"node {self.display_name(node)} is {status.value}", node, status.value)
 
     # Queries
 
@@ -362,6 +366,9 @@ class Cluster:
     def round_trip_s(self, nodes: Iterable[NodeId]) -> float:
         """Return the longest smoothed round-trip time to any of ``nodes``, or 0 if none has been measured."""
         return max((found.smoothed_s for found in map(self.round_trip, nodes) if found is not None), default=0.0)
+
+    def last_heard(self, node: NodeId) -> float | None:
+        return self._swim.last_heard(node)
 
     def is_silent(self, node: NodeId) -> bool:
         """Whether a probe from this node found the host of ``node`` unreachable, not only its agent."""

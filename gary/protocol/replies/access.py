@@ -7,6 +7,7 @@ from gary.protocol.replies.common import Fields
 
 class GrantRow(TypedDict):
     key: str
+    name: NotRequired[str | None]
     role: str
     expires_at: int | None
     expired: bool

@@ -143,13 +143,27 @@ class RemoveReply(TypedDict):
 
 
 class GenerationOrigin(TypedDict):
-    """``action`` is None if it was not recorded."""
+    """``action`` is None if it was not recorded. ``key_name`` is from an admin, and the next four from the client."""
 
     at: float
     action: str | None
     host: str
     operator: str | None
+    key_name: NotRequired[str | None]
+    user: NotRequired[str | None]
+    message: NotRequired[str | None]
+    commit: NotRequired[str | None]
+    has_changes: NotRequired[bool]
     changes: list[ChangeRow]
+
+
+class ConfigReply(TypedDict):
+    """``config`` has no secret. Unless ``has_values``, variables and commands are hidden too."""
+
+    name: str
+    generation: int
+    has_values: bool
+    config: dict[str, object]
 
 
 class OverrideRow(TypedDict):

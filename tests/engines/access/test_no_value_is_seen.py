@@ -32,6 +32,7 @@ READ_ONLY = {
     "logs shop": 0,
     "events": 0,
     "history shop": 0,
+    "history shop --config 1": 0,
     "rollback shop 1 --dry-run": 0,
     "stats shop --no-stream": 0,
     "what-if": 0,

@@ -169,7 +169,12 @@ def test_each_route_calls_its_operation_with_checked_arguments(
             "logs",
             {"app": "app", "service": None, "index": None, "follow": False, "tail": None, **LOG_DEFAULTS},
         ),
-        ("GET", "/v1/events?app=app", "events", {"app": "app", "follow": False}),
+        (
+            "GET",
+            "/v1/events?app=app",
+            "events",
+            {"app": "app", "follow": False, "since": None, "until": None, "tail": None},
+        ),
         ("POST", "/v1/leave", "leave", {"timeout_s": 120.0, "abandon_data": False}),
     ],
 )

@@ -520,38 +520,15 @@ def test_each_slot_keeps_its_own_log_prefix_colour(monkeypatch) -> None:
     assert shown == ["\x1b[36mweb/1 | ", "\x1b[33mweb/10 | ", "\x1b[36mweb/1  | "]
 
 
-@pytest.mark.parametrize(
-    ("flags", "shown"),
-    [
-        ("--tail 2", "bc"),
-        ("-n 0", ""),
-        ("-n 9", "abc"),
-        ("--since 200", "bc"),
-        ("--since 1h", ""),
-        ("--since 300 -n 2", "c"),
-        ("-n 1 -f", "cd"),
-    ],
-)
-def test_events_are_limited_by_time_and_number(
-    agent: AgentDouble, commands: PreparedCommands, monkeypatch: pytest.MonkeyPatch, flags: str, shown: str
-) -> None:
-    events, stream = [an_event(text, at=100 * number) for number, text in enumerate("abcd", 1)], commands.stream
-
-    def with_a_new_event_if_followed(op: str, args: Any) -> Any:
-        commands.answers = {"events": events if args.get("follow") else events[:3]}
-        return stream(op, args)
-
-    monkeypatch.setattr(commands, "stream", with_a_new_event_if_followed)
-    result = gary(agent, "events", *flags.split())
-    assert (result.exit_code, "".join(line[-1] for line in result.stdout.splitlines())) == (0, shown)
-
-
 def test_events_are_one_line_each(agent: AgentDouble, commands: PreparedCommands) -> None:
     item = {"at": 0, "node": "a" * 32, "node_name": "node-a", "kind": "started", "deployment": "shop", "slot": "web/1"}
     commands.answers = {"events": [item | {"message": "runs"}, {"lost": 2}]}
     first, second = gary(agent, "events", "shop").stdout.splitlines()
     assert re.fullmatch(r"19(69|70)-\S+ \S+  node-a  started  shop/web/1: runs", first)
     assert second == "(2 events were dropped in transit)"
+    commands.answers = {"events": [an_event("runs", count=7, until=60)]}
+    assert re.search(r"runs \(7 times, until 19\S+ \S+\)$", gary(agent, "events").stdout)
+    assert gary(agent, "events", "-f", "--until", "1h").exit_code == 2
 
 
 def test_leave_prints_its_progress_and_fails_if_the_stream_ends_early(

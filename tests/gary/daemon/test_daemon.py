@@ -166,11 +166,11 @@ async def test_the_answer_to_a_thaw_does_not_wait_behind_other_inputs(monkeypatc
 @pytest.mark.long
 async def test_the_events_of_a_removed_application_leave_the_disk() -> None:
     async with daemon() as started, asyncio.timeout(20):
-        events = started._config.state_dir / "events.jsonl"
+        journals = started._config.state_dir / "journals"
         await slot_after(started, program("import signal; signal.pause()"), lambda slot: slot["state"] == "healthy")
-        assert b"shop" in events.read_bytes()
+        assert list(journals.glob("[0-9a-f]" * 8 + "*"))
         await answer(started, "remove", {"app": "shop"})
-        while b"shop" in events.read_bytes():  # noqa: ASYNC110 - another thread writes the file
+        while list(journals.glob("[0-9a-f]" * 8 + "*")):  # noqa: ASYNC110 - another thread writes the file
             await asyncio.sleep(0.05)
 
 

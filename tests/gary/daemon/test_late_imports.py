@@ -26,6 +26,7 @@ UNUSED_COMMANDS = (
 UNUSED_FEATURES = (
     *("io.backup_requests", "backups.job", "backups.planning", "backups.work", "io.snapshot_requests"),
     *("replication.group", "volumes.moves.planning", "volumes.moves.source", "volumes.moves.target"),
+    *("journal.facts", "journal.outages", "journal.spans", "journal.trimming"),
 )
 UNUSED = {
     *(f"gary.core.commands.{name}" for name in UNUSED_COMMANDS),

@@ -15,7 +15,8 @@ from gary.protocol.operations import OPERATIONS
 from tests.simulations.support import app, asked, cluster_of, long, settled
 
 _VIEW = """
-    actions backups endpoints events history logs moves past_usage placement promises replication snapshots stats status
+    actions backups endpoints events history config
+    timeline logs moves past_usage placement promises replication snapshots stats status
 """
 _DEPLOY = f"""
     {_VIEW} backup cancel_move container_ticket deploy end_run move network rebalance resolve resolve_run restart

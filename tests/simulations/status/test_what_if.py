@@ -1,4 +1,4 @@
-"""Compare the predictions of ``gary what-if`` and the dashboard's timeline with what happens in a simulated cluster."""
+"""Compare the predictions of ``gary what-if`` with what happens in a simulated cluster."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from gary.cli.dashboard.spans import spans_by_slot
 from gary.cli.deploy.plan_output import warning_lines
 from gary.cli.setup.uninstalling import protection_warnings
 from gary.cli.status.host_loss_output import host_loss_lines
@@ -27,7 +26,7 @@ from gary.spec import Constraint, Mode, Partition, Port, Resources, Service, Spe
 from simulations.cluster import Cluster
 from tests.simulations.networks.test_network_operation import shown
 from tests.simulations.replicated import VOLUME, Replicated, database
-from tests.simulations.support import app, asked, settled, soak
+from tests.simulations.support import app, settled, soak
 
 pytestmark = pytest.mark.long
 
@@ -206,28 +205,3 @@ def test_a_group_does_not_fit_on_a_holder_whose_host_port_is_taken():
     settled(it.cluster, app(1, name="blog", ports=ports)).run(10.0)
     (row,) = facts_of(it.cluster).loss({home.node})["replicas"]
     assert row["outcome"] == "does_not_fit"
-
-
-def timeline(cluster):
-    host = next(host for host in cluster.live() if host.agent.deployments)
-    events = [each for each in asked(cluster, host, "events", {"app": "shop"}) if "at" in each]
-    spans = spans_by_slot(events, cluster.answer(host, "status", {"app": "shop"})["slots"])
-    return {slot: [(each.host, each.is_lost) for each in own if each.state == "healthy"] for slot, own in spans.items()}
-
-
-@pytest.mark.parametrize("fault", ["dies", "is cut off for a while"])
-def test_the_timeline_shows_the_lost_host_and_its_successor_and_no_other_loss(fault):
-    cluster = Cluster(3, 1)
-    cluster.form()
-    settled(cluster, app(3, replicas_per_node_max=2))
-    before, victim = timeline(cluster), cluster.hosts[0]
-    (slot,) = (slot for slot, spans in before.items() if spans == [("n0", False)])
-    (cluster.kill if fault == "dies" else cluster.cut)(victim)
-    cluster.run(30.0)
-    if fault != "dies":
-        cluster.heal()
-        cluster.run(30.0)
-    after = timeline(cluster)
-    assert after[slot][0] == ("n0", True)
-    assert after[slot][1][0] in ("n1", "n2")
-    assert [other for other, spans in after.items() if any(is_lost for _, is_lost in spans)] == [slot]

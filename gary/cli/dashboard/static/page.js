@@ -4,7 +4,7 @@
 const REFRESH_MS = 500;
 const LOADING_MS = 100;
 const TIMEOUT_MS = 4000;
-const SVG_TAGS = new Set(["svg", "rect", "text", "title"]);
+const SVG_TAGS = new Set(["svg", "rect", "path", "text", "title"]);
 
 const main = document.querySelector("main");
 const followedTops = new WeakMap();
@@ -19,33 +19,35 @@ function create(node) {
     : document.createElement(node[0]);
 }
 
-function fits(present, node) {
-  if (typeof node === "string") return present.nodeType === Node.TEXT_NODE;
-  return present.localName === node[0] && present.getAttribute("data-key") === (node[1]["data-key"] ?? null);
+function identityOf(present) {
+  return present.nodeType === Node.TEXT_NODE ? "" : `${present.localName} ${present.getAttribute("data-key") ?? ""}`;
 }
 
 // Elements are changed in place, so that the focus, the selection and scroll positions stay.
+// One with a key stays with its item, wherever that moves.
 function patchChildren(parent, nodes) {
-  let present = parent.firstChild;
-  for (const node of nodes) {
-    let match = present;
-    while (match && node[1]?.["data-key"] && !fits(match, node)) match = match.nextSibling;
-    if (match && fits(match, node)) {
-      while (present !== match) present = remove(present);
-      present = match.nextSibling;
-    } else {
-      match = parent.insertBefore(create(node), present);
-      if (present && !present.dataset?.key) present = remove(present);
+  const unused = Map.groupBy(parent.childNodes, identityOf);
+  const wanted = nodes.map((node) => {
+    const identity = typeof node === "string" ? "" : `${node[0]} ${node[1]["data-key"] ?? ""}`;
+    return unused.get(identity)?.shift() ?? create(node);
+  });
+  for (const present of [...unused.values()].flat()) present.remove();
+  wanted.forEach((element, index) => {
+    // Moving an element would take its focus, so the others make way.
+    if (element.contains(document.activeElement)) {
+      while (parent.childNodes[index] !== element) parent.childNodes[index].remove();
+    } else if (parent.childNodes[index] !== element) {
+      parent.insertBefore(element, parent.childNodes[index] ?? null);
     }
-    patch(match, node);
-  }
-  while (present) present = remove(present);
+    patch(element, nodes[index]);
+  });
 }
 
-function remove(present) {
-  const next = present.nextSibling;
-  present.remove();
-  return next;
+function show(content) {
+  const focused = document.activeElement;
+  const heading = focused.closest("section")?.querySelector("h2");
+  patchChildren(main, content);
+  if (!focused.isConnected) (heading?.isConnected ? heading : main.querySelector("h1")).focus({ preventScroll: true });
 }
 
 function patch(element, node) {
@@ -99,7 +101,7 @@ async function refresh() {
     if (!response.ok) throw new Error(await response.text());
     const page = await response.json();
     document.title = `${page.title} · Gary`;
-    patchChildren(main, page.content);
+    show(page.content);
     setText("source", page.from && `through ${page.from}`);
     setStale(page.stale);
     afterLoading?.();

@@ -94,7 +94,7 @@ class ClusterGrant:
     """A statement that gives the key ``operator`` a ``role`` for the cluster and all its applications.
 
     ``watchword`` is the operator's verification secret for the cluster. ``expires_s`` is Unix time, or 0 for never.
-    ``nonce`` tells it from an equal grant that was revoked.
+    ``nonce`` tells it from an equal grant that was revoked. ``name`` is that of the key, and is encoded only if set.
     """
 
     operator: bytes
@@ -104,6 +104,7 @@ class ClusterGrant:
     by: NodeId
     at_s: int
     nonce: bytes
+    name: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,6 +124,7 @@ class PatternGrant:
     at_s: int
     nonce: bytes
     limits: PreviewLimits | None = None
+    name: str = ""
     role: ClassVar[Role] = Role.DEPLOY
 
 
@@ -255,10 +257,10 @@ def _fields(statement: Statement) -> list[Any]:
             return ["expulsion", node, name, by, operator, at_s]
         case OperatorAdmission(operator, by, at_s):
             return ["admission", operator, by, at_s]
-        case ClusterGrant(operator, watchword, role, expires_s, by, at_s, nonce):
-            return ["grant", operator, watchword, role.value, expires_s, by, at_s, nonce]
-        case PatternGrant(operator, watchword, pattern, domains, expires_s, by, at_s, nonce, limits):
-            chosen = [] if limits is None else [astuple(limits)]
+        case ClusterGrant(operator, watchword, role, expires_s, by, at_s, nonce, name):
+            return ["grant", operator, watchword, role.value, expires_s, by, at_s, nonce, *filter(None, [name])]
+        case PatternGrant(operator, watchword, pattern, domains, expires_s, by, at_s, nonce, limits, name):
+            chosen = filter(None, (limits and astuple(limits), name))
             return ["pattern", operator, watchword, pattern, domains, expires_s, by, at_s, nonce, *chosen]
         case Receiver(name, url, is_heartbeat, by, at_s, nonce):
             return ["receiver", name, url, is_heartbeat, by, at_s, nonce]
@@ -286,13 +288,14 @@ def _known(fields: Any) -> Statement | None:
             return Expulsion(_node(node), _text(name, 64), _node(by), key, _time(at_s))
         case ["admission", operator, by, at_s]:
             return OperatorAdmission(_sized(operator, PUBLIC_SIZE_BYTES), _node(by), _time(at_s))
-        case ["grant", operator, bytes(watchword), role, expires_s, by, at_s, bytes(nonce)]:
-            key = _sized(operator, PUBLIC_SIZE_BYTES)
-            return ClusterGrant(key, watchword, Role(role), _time(expires_s), _node(by), _time(at_s), nonce)
+        case ["grant", operator, bytes(watchword), role, expires_s, by, at_s, bytes(nonce), *more] if len(more) <= 1:
+            key, name = _sized(operator, PUBLIC_SIZE_BYTES), _text(more[0], 64) if more else ""
+            return ClusterGrant(key, watchword, Role(role), _time(expires_s), _node(by), _time(at_s), nonce, name)
         case ["pattern", operator, bytes(watchword), pattern, [*domains], expires_s, by, at_s, bytes(nonce), *more]:
             key, names = _sized(operator, PUBLIC_SIZE_BYTES), tuple(_text(domain, 253) for domain in domains)
             terms = _text(pattern, 63), names, _time(expires_s)
-            return PatternGrant(key, watchword, *terms, _node(by), _time(at_s), nonce, _limits(more))
+            name = _text(more.pop(), 64) if more and isinstance(more[-1], str) else ""
+            return PatternGrant(key, watchword, *terms, _node(by), _time(at_s), nonce, _limits(more), name)
         case ["receiver", name, url, bool(is_heartbeat), by, at_s, bytes(nonce)]:
             return Receiver(_text(name, 64), _text(url, URL_LENGTH_MAX), is_heartbeat, _node(by), _time(at_s), nonce)
         case ["revocation", bytes(operator), [*grants], by, at_s]:

@@ -6,6 +6,7 @@ It creates the components of this package, dispatches messages to them, and reac
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import TYPE_CHECKING
 
 from gary.core.access.trust.ca_rotation import CaRotation
@@ -234,27 +235,26 @@ class Trust:
     def _accepted(self, signed: Signed) -> None:
         self._follow_pin()
         self.ledger_sync.repeat_revocations()
+        tell = partial(self._node.events.tell, is_common=True)
         match signed.statement:
             case Expulsion() as expulsion:
                 self._expulsion(signed, expulsion)
             case Rotation() as rotation:
                 self._rotation(rotation)
             case OperatorAdmission(operator):
-                self._node.events.tell(
-                    "trust", f"the operator with the key {operator.hex()[:8]} may now run cluster-wide commands"
-                )
+                tell("trust", f"the operator with the key {operator.hex()[:8]} may now run cluster-wide commands")
             case ClusterGrant(operator, role=role):
-                self._node.events.tell("trust", f"the key {operator.hex()} now has the role {role} for the cluster")
+                tell("trust", f"the key {operator.hex()} now has the role {role} for the cluster")
             case PatternGrant(operator, pattern=pattern):
-                self._node.events.tell("trust", f"the key {operator.hex()} may now create the applications {pattern}")
+                tell("trust", f"the key {operator.hex()} may now create the applications {pattern}")
             case Receiver(name):
-                self._node.events.tell("notify", f"the receiver {name} was added")
+                tell("notify", f"the receiver {name} was added")
             case Revocation(b""):
-                self._node.events.tell("notify", "a receiver was removed")
+                tell("notify", "a receiver was removed")
             case Revocation(operator) if is_ban(signed.statement):
-                self._node.events.tell("trust", f"the key {operator.hex()} was revoked everywhere")
+                tell("trust", f"the key {operator.hex()} was revoked everywhere")
             case Revocation(operator):
-                self._node.events.tell("trust", f"the cluster grant of the key {operator.hex()} was revoked")
+                tell("trust", f"the cluster grant of the key {operator.hex()} was revoked")
         self._node.check_access()
 
     def _follow_pin(self) -> None:
@@ -277,7 +277,7 @@ class Trust:
         self.expiry_watch.rotated(rotation)
         if rotation.is_urgent:
             self.registrar.restrict_to_members(self._node.known_members(), rotation.until_s)
-        self._node.events.tell("trust", "the cluster's root CA was rotated")
+        self._node.events.tell("trust", "the cluster's root CA was rotated", is_common=True)
         self.renewal.root_changed(is_urgent=rotation.is_urgent)
 
     def _expulsion(self, signed: Signed, expulsion: Expulsion) -> None:
@@ -295,7 +295,7 @@ class Trust:
             here.events.tell("expelled", f"{names} have expelled each other, so both are banned from the cluster")
         if not is_first:
             return
-        here.events.tell("expelled", f"node {expulsion.name} was expelled from the cluster by {by}")
+        here.events.tell("expelled", f"node {expulsion.name} was expelled from the cluster by {by}", is_common=True)
         here.outbox.send(node, LedgerStatements((signed.raw,)))
         here.remove_expelled(node)
         here.clock.after(FAREWELL_S, lambda now: here.disconnect(node))

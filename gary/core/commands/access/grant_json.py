@@ -19,6 +19,7 @@ def grant_row(here: CommandedNode, key: bytes, grant: Grant | KeyGrant) -> Grant
     role, expires_s = ("nodes", 0) if isinstance(grant, OperatorAdmission) else (str(grant.role), grant.expires_s)
     return {
         "key": key.hex(),
+        "name": None if isinstance(grant, OperatorAdmission) else grant.name or None,
         "role": role,
         "expires_at": expires_s or None,
         "expired": has_expired(expires_s, here.standing.expiries.time_for(expires_s, here.clock.wall_s())),

@@ -32,6 +32,7 @@ from gary.core.tasks import Future, wait_for
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.preview_limits import MEMORY_MIB_MIN, PreviewLimits
 from gary.model.roles import Role
+from gary.protocol import operations as ops
 
 if TYPE_CHECKING:
     from gary.protocol.replies.access import AdmitReply, GrantReply
@@ -62,9 +63,10 @@ async def grant(here: CommandedNode, command: Command, deployment: Deployment) -
         credential, (role, expires_s) = parse_credential(command), _terms(here, command, state)
         _check_not_banned(here, key)
         _check_grant_limits(deployment, key)
+        name = _name(here, command, key, state)
         for instance in sorted({*instances, state.effective.instance}):
             is_creator = (earlier := state.grants.get((instance, key))) is not None and earlier.is_creator
-            draft.grant(instance, key, credential.watchword, role, expires_s, is_creator=is_creator)
+            draft.grant(instance, key, credential.watchword, role, expires_s, is_creator=is_creator, name=name)
         answer |= {"role": str(role), "expires_at": expires_s or None}
     else:
         _check_can_revoke(command, deployment, key)
@@ -139,7 +141,7 @@ def _domain_pattern(written: str) -> str:
 
 
 async def _replace_grants(
-    here: CommandedNode, command: Command, pattern: str, statement: Callable[..., KeyGrant]
+    here: CommandedNode, command: Command, pattern: str, statement: Callable[..., ClusterGrant | PatternGrant]
 ) -> GrantReply:
     """``pattern`` is empty for the cluster. ``statement`` takes the fields of a ``ClusterGrant``."""
     require_ca_key(here)
@@ -154,7 +156,8 @@ async def _replace_grants(
         watchword, (role, expires_s) = parse_credential(command).watchword, _terms(here, command, None)
         _check_not_banned(here, key)
         nonce = here.random_bytes(_NONCE_SIZE_BYTES)
-        statements.append(statement(key, watchword, role, expires_s, here.node, at_s, nonce))
+        granted = statement(key, watchword, role, expires_s, here.node, at_s, nonce)
+        statements.append(replace(granted, name=_name(here, command, key, None)))
         answer |= {"role": str(role), "expires_at": expires_s or None}
     elif not earlier:
         message = f"cannot revoke the key {key.hex()}: it is not authorized for {pattern or 'the cluster'}"
@@ -183,6 +186,12 @@ def _check_not_banned(here: CommandedNode, key: bytes) -> None:
     if key in here.standing.ledger.banned:
         hint = "its owner needs a new key: move their operator.key away, and run 'gary key' again"
         raise CommandError(ErrorCode.REFUSED, f"cannot grant the key {key.hex()}: it was revoked everywhere", hint)
+
+
+def _name(here: CommandedNode, command: Command, key: bytes, state: State | None) -> str:
+    """A new grant keeps the key's name, unless it has another."""
+    given = command["name"] if command.operation is not ops.GRANT else None
+    return given or here.key_access.name_of(key, state)
 
 
 def _terms(here: CommandedNode, command: Command, state: State | None) -> tuple[Role, int]:

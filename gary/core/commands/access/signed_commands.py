@@ -161,5 +161,7 @@ def _log(here: CommandedNode, command: Command, deployment: Deployment | None) -
     is_dry_run = command.has_flag("dry_run") and any(field.name == "dry_run" for field in operation.fields)
     if operation.least_role() is not Role.VIEW and Trait.NO_EVENT not in operation.traits and not is_dry_run:
         name = _name_of(command, deployment)
-        who = f"the key {command.operator.hex()} on {here.cluster.display_name(command.asker)}"
+        key_name = here.key_access.name_of(command.operator, None if deployment is None else deployment.state)
+        key = command.operator.hex() + (f" ({key_name})" if key_name else "")
+        who = f"the key {key} on {here.cluster.display_name(command.asker)}"
         here.events.tell("order", f"{who} requested {operation.name.replace('_', ' ')}", deployment=name)

@@ -23,7 +23,7 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.document import Document
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations.history import add_generation, following
-from gary.core.deployments.generations.history_records import DEPLOYS, SOME_SERVICES, Cause
+from gary.core.deployments.generations.history_records import DEPLOYS, SOME_SERVICES, Cause, Release
 from gary.core.deployments.generations.overrides import describe, overrides_of
 from gary.core.deployments.generations.proposals import CheckedSpec
 from gary.core.deployments.generations.registers import states
@@ -93,7 +93,7 @@ def first_document(
         (plan.choice.earlier_clock if plan.choice else 0, *(home.since for home in here.retained_data.of(id)))
     )
     generation = Generation(here.random_hex(INSTANCE_SIZE_BYTES), next_clock(here.clock.wall_s(), earlier), here.node)
-    cause = _cause(here, command)
+    cause = _cause(here, command, None)
     add_generation(
         draft,
         State(),
@@ -187,7 +187,7 @@ async def update(
     if is_version:
         generation = replace(generation, clock=next_clock(here.clock.wall_s(), state.clock | 0xFFFF))
     draft = deployment.document.draft()
-    add_generation(draft, state, deployment.view(), generation, checked, _cause(here, command), named, done_jobs)
+    add_generation(draft, state, deployment.view(), generation, checked, _cause(here, command, state), named, done_jobs)
     plan.record(state, generation, spec, draft)
     if command.operation is ops.RESTORE:
         restored_specs.release_lost_slots(draft, state, deployment.view(), spec, here.node)
@@ -235,13 +235,18 @@ def _action(command: Command) -> str:
     return SOME_SERVICES if command.operation is ops.DEPLOY and command["services"] else command.operation.name
 
 
-def _cause(here: CommandedNode, command: Command) -> Cause:
+def _cause(here: CommandedNode, command: Command, state: State | None) -> Cause:
     key = command.operator
     if not key and command.arguments.get("operator"):
         with contextlib.suppress(CommandError):  # An update does not need the credential, so it may be invalid.
             key = parse_credential(command).key
     host = here.cluster.display_name(command.asker or here.node)
-    return Cause(_action(command), host, int(here.clock.wall_s()), key.hex())
+    # Other arguments than the operation's fields are not validated.
+    fields = {field.name for field in command.operation.fields}.intersection(Release._fields)
+    release = Release(**{name: command[name] for name in fields if command.arguments.get(name)})
+    # Anyone at the socket can claim a key.
+    key_name = here.key_access.name_of(command.operator, state) if command.operator else ""
+    return Cause(_action(command), host, int(here.clock.wall_s()), key.hex(), key_name, release)
 
 
 async def _when_decided(

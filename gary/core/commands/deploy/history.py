@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from gary.core.commands.command import Command
@@ -15,7 +16,7 @@ from gary.core.commands.volumes.mounts.rolled_back_edits import plan_edits
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.generations import history, releases
-from gary.core.deployments.generations.history_records import MERGE, Outcome
+from gary.core.deployments.generations.history_records import AUTOMATIC_ROLLBACK, DEPLOYS, MERGE, Outcome, Release
 from gary.core.deployments.generations.overrides import overrides_of
 from gary.core.deployments.generations.serial_order import missed_by, spec_at
 from gary.core.deployments.updates.manual_rollback import (
@@ -27,12 +28,15 @@ from gary.core.deployments.updates.manual_rollback import (
 )
 from gary.model.errors import CommandError, ErrorCode
 from gary.model.identity import Generation
+from gary.model.roles import Role
+from gary.protocol import operations as ops
 from gary.spec import Spec, SpecError, encode, fingerprint
 from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
     from gary.protocol.replies.deploy import (
         ChangeRow,
+        ConfigReply,
         DeployDetails,
         DeployReply,
         GenerationOrigin,
@@ -61,6 +65,21 @@ async def generations(here: CommandedNode, command: Command, deployment: Deploym
     return {"name": state.name, "generations": rows}
 
 
+async def config(here: CommandedNode, command: Command, deployment: Deployment) -> ConfigReply:
+    """Reply with the spec of a generation that is kept."""
+    from gary.core.commands.deploy.shown_spec import shown_spec
+
+    check_is_application(deployment)
+    state, number = deployment.state, command["generation"]
+    kept = {state.number(each): each for each in (*history.rollback_targets(state), state.effective) if each}
+    if number not in kept:
+        message = f"the configuration of generation {number} of {state.name} is not kept"
+        raise CommandError(ErrorCode.NOT_FOUND, message, f"these are: {', '.join(map(str, sorted(kept)))}")
+    with_values = not command.operator or here.key_access.has_role(command.operator, Role.DEPLOY, state)
+    spec = shown_spec(state.specs[kept[number]], with_values=with_values)
+    return {"name": state.name, "generation": number, "has_values": with_values, "config": spec}
+
+
 def _outcome(deployment: Deployment, generation: Generation) -> Outcome:
     state = deployment.state
     if releases.judged_as(state, generation) == state.effective:
@@ -81,6 +100,11 @@ def _origin(here: CommandedNode, state: State, generation: Generation, before: G
             "action": cause.action,
             "host": cause.host,
             "operator": cause.operator or None,
+            "key_name": cause.key_name or None,
+            "user": cause.release.user or None,
+            "message": cause.release.message or None,
+            "commit": cause.release.commit or None,
+            "has_changes": cause.release.has_changes,
             "changes": rows,
         }
     is_known = generation in state.specs and (before is None or before in state.specs)
@@ -132,8 +156,23 @@ async def rollback(here: CommandedNode, command: Command, deployment: Deployment
     if edits.left:
         plan["left_edits"], plan["kept_mounts"] = edits.left, sorted({row["path"] for row in edits.left})
     notes = [*_job_notes(state, spec, plan), *edits.notes, *_crash_notes(state, target, steady)]
+    origin = _release_of(state, target)
+    command = replace(
+        command, arguments={**command.arguments, "commit": origin.commit, "has_changes": origin.has_changes}
+    )
     answer = await change(here, deployment, spec, command, plan)
     return {**answer, "notes": [*answer["notes"], *notes]}
+
+
+def _release_of(state: State, generation: Generation) -> Release:
+    """Return the origin of the files of ``generation``. A scale or a restart has those of the deploy before it."""
+    earlier = (state.history.get(each) for each in releases.generations(state) if each.order <= generation.order)
+    for record in earlier:
+        if record is None or record.cause.action == AUTOMATIC_ROLLBACK:
+            break
+        if record.cause.action in (*DEPLOYS, ops.ROLLBACK.name):
+            return record.cause.release
+    return Release()
 
 
 def _crash_notes(state: State, target: Generation, steady: Generation | None) -> Iterator[str]:

@@ -130,7 +130,6 @@ class PromiseKeeper:
                 follow_hostname(state, promise, container, self._handover.anonymous, draft)
             if stated != promise:
                 draft.promise(stated)
-                self._log_state_change(state, promise, stated)
                 if self._has_failed_permanently(state, view, promise, stated):
                     draft.record_failure(stated.generation, stated.slot)
             if is_scheduled(state, promise):
@@ -308,13 +307,6 @@ class PromiseKeeper:
         if not is_created or has_failed or not needs_home or home_of(state, promise.slot):
             return False
         return all(each.yielding for each in live_promises(state, view, promise.slot))
-
-    def _log_state_change(self, state: State, before: Promise, stated: Promise) -> None:
-        if stated.state is not before.state:
-            message = f"{stated.state}" + (f": {stated.reason}" if stated.reason else "")
-            self._node.events.tell(
-                "promise", message, deployment=state.name, slot=stated.slot, state=stated.state.value
-            )
 
     def _has_failed_permanently(self, state: State, view: ClusterView, before: Promise, stated: Promise) -> bool:
         """Whether this node has just given up the slot because its container keeps failing.

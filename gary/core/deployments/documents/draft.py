@@ -400,9 +400,10 @@ class Draft:
         expires_s: int = 0,
         *,
         is_creator: bool = False,
+        name: str = "",
     ) -> None:
         """Give the operator with public key ``key`` a role for the instance. It verifies members with ``watchword``."""
-        self._write_grant(instance, key, Grant(True, self._node, watchword, role, expires_s, is_creator))
+        self._write_grant(instance, key, Grant(True, self._node, watchword, role, expires_s, is_creator, name))
 
     def name_creator(self, instance: str, key: bytes) -> None:
         """Record that ``key`` has created the instance as a preview."""
@@ -416,4 +417,4 @@ class Draft:
 
     def _write_grant(self, instance: str, key: bytes, grant: Grant) -> None:
         fields = [grant.is_granted, grant.by, grant.watchword, grant.role.value, grant.expires_s, grant.is_creator]
-        self._writes[OPERATORS, f"{instance}/{key.hex()}"] = pack(fields)
+        self._writes[OPERATORS, f"{instance}/{key.hex()}"] = pack([*fields, *filter(None, [grant.name])])

@@ -372,7 +372,7 @@ def read_release(key: str, raw: bytes) -> tuple[NodeId, Slot, bool]:
 
 def read_grant(key: str, raw: bytes) -> tuple[tuple[str, bytes], Grant]:
     instance, _, operator = key.partition("/")
-    is_granted, by, watchword, role, expires_s, is_creator, *_ = unpack(raw)
+    is_granted, by, watchword, role, expires_s, is_creator, *more = unpack(raw)
     if role not in [*roles.Role]:
         is_granted, watchword, role = False, b"", roles.Role.ADMIN  # A role that this version lacks gives nothing.
     public = bytes.fromhex(operator)
@@ -382,7 +382,7 @@ def read_grant(key: str, raw: bytes) -> tuple[tuple[str, bytes], Grant]:
         VERIFICATION_SECRET_SIZE_BYTES if is_granted is True else 0
     ):
         raise ValueError("invalid operator verification secret: wrong type or length")
-    terms = roles.Role(role), _count(expires_s), is_creator is True
+    terms = roles.Role(role), _count(expires_s), is_creator is True, str(more[0])[:64] if more else ""
     return (instance, public), Grant(is_granted is True, _node(by), watchword, *terms)
 
 

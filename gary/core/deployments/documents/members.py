@@ -40,7 +40,7 @@ class Grant:
 
     ``by``: the node that granted or revoked it. ``watchword``: the secret with which the operator verifies members.
     ``expires_s``: Unix time, or 0 for never. ``is_creator``: the key has created the instance with its grant for a
-    pattern, which is in the ledger. That alone permits nothing.
+    pattern, which is in the ledger. That alone permits nothing. ``name``: what an admin calls the key.
     """
 
     is_granted: bool
@@ -49,6 +49,7 @@ class Grant:
     role: roles.Role = roles.Role.ADMIN
     expires_s: int = 0
     is_creator: bool = False
+    name: str = ""
 
     @property
     def is_limited(self) -> bool:

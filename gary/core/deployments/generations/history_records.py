@@ -31,6 +31,15 @@ class Outcome(StrEnum):
     UNKNOWN = "unknown"
 
 
+class Release(NamedTuple):
+    """What the client has said about a command: its ``user``, a ``message``, and the git ``commit`` of its files."""
+
+    user: str = ""
+    message: str = ""
+    commit: str = ""
+    has_changes: bool = False
+
+
 @dataclass(frozen=True, slots=True)
 class Cause:
     """Why a generation was written.
@@ -38,12 +47,15 @@ class Cause:
     - ``action``: the command, one of ``AUTOMATIC``, ``secret``, or ``access`` for a secret's new token.
     - ``host``: the name of the node on which the command was given. ``at_s``: Unix time on the author.
     - ``operator``: the public key of whoever gave the command, in hex, if the author knows it.
+    - ``key_name``: the name that an admin had given that key.
     """
 
     action: str
     host: str
     at_s: int
     operator: str = ""
+    key_name: str = ""
+    release: Release = Release()  # noqa: RUF009 - it is immutable
 
 
 class Ending(NamedTuple):
@@ -84,7 +96,15 @@ def encode_history(record: HistoryRecord) -> list[object]:
     cause, replaces = record.cause, "" if record.replaces is None else str(record.replaces)
     fields = [cause.action, cause.host, cause.at_s, cause.operator, record.changes, replaces, record.replaced_outcome]
     merged = [[str(each.generation), each.outcome, each.is_unsteady] for each in record.merged]
-    return [*fields, record.done_jobs, record.replaces_unsteady, record.has_failed, merged]
+    return [
+        *fields,
+        record.done_jobs,
+        record.replaces_unsteady,
+        record.has_failed,
+        merged,
+        cause.key_name,
+        cause.release,
+    ]
 
 
 def decode_history(key: str, fields: object) -> HistoryRecord:
@@ -97,7 +117,7 @@ def decode_history(key: str, fields: object) -> HistoryRecord:
         ):
             return HistoryRecord(
                 generation,
-                Cause(action, host, at_s, by),
+                Cause(action, host, at_s, by, *_author(rest[2:])),
                 tuple(map(_change, changes)),
                 Generation.parse(old) if old else None,
                 _outcome(outcome),
@@ -107,6 +127,13 @@ def decode_history(key: str, fields: object) -> HistoryRecord:
                 _endings(rest[1]) if rest[1:] else (),
             )
     raise ValueError("invalid history record")
+
+
+def _author(fields: list[object]) -> tuple[str, Release]:
+    match fields:
+        case [str(key_name), [str(user), str(message), str(commit), bool(has_changes), *_], *_]:
+            return key_name, Release(user, message, commit, has_changes)
+    return "", Release()
 
 
 def _outcome(text: str) -> Outcome:

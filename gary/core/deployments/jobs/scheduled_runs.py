@@ -17,6 +17,7 @@ from gary.core.deployments.jobs.last_hosts import last_record
 from gary.core.deployments.jobs.run_records import RUNS_KEPT, Run, RunRecord, RunResult
 from gary.core.deployments.scheduling.assignment import live_promises
 from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.io.journal_entries import Health
 from gary.model.identity import NodeId, Slot, index_of, service_of
 from gary.spec import Mode, Service, Spec
 from gary.spec.schedules import CATCH_UP_S, due_time_s, next_time_s
@@ -40,6 +41,11 @@ def recent_runs(state: State, slot: Slot) -> list[Run]:
     """Return the last runs of ``slot`` on all nodes, oldest first."""
     runs = (run for record in state.runs_by_slot.get(slot, ()) for run in record.runs)
     return sorted(runs, key=lambda run: (run.number, run.due_s, run.node))[-RUNS_KEPT:]
+
+
+def health_after(result: RunResult) -> Health:
+    """Return how the timeline shows a job from the end of a run until that of the next."""
+    return Health.DOWN if result in (RunResult.FAILED, RunResult.MISSED) else Health.IDLE
 
 
 def _own_record(state: State, node: NodeId, slot: Slot) -> RunRecord | None:

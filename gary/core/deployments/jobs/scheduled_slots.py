@@ -31,6 +31,7 @@ from gary.core.deployments.jobs.scheduled_runs import (
     current_record,
     due_at_s,
     has_turn,
+    health_after,
     is_scheduled,
     last_number,
     missed_at_s,
@@ -40,6 +41,7 @@ from gary.core.deployments.jobs.scheduled_runs import (
 from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode, UncopiedResult
 from gary.core.deployments.scheduling.cluster_view import ClusterView
+from gary.core.io.effects import Event
 from gary.model import reasons
 from gary.model.host_faults import HostFault
 from gary.model.identity import DeploymentId, Slot
@@ -199,9 +201,10 @@ class ScheduledSlots:
         self._settled_at.pop(slot, None)
         draft.record_runs(record_with(state, self._node.node, slot, self._node.clock.wall_s(), run))
         self._restart_states.pop(slot, None)
-        if run.result not in (RunResult.RUNNING, RunResult.SUCCEEDED):
+        if run.result is not RunResult.RUNNING:
             message = f"scheduled run {run.result}" + (f": {run.reason}" if run.reason else "")
-            self._node.events.tell("schedule", message, deployment=state.name, slot=slot)
+            wall_s, health = self._node.clock.wall_s(), health_after(run.result).value
+            self._node.events.add(Event(wall_s, "schedule", message, state.name, slot, health=health))
 
     # Beginning runs
 

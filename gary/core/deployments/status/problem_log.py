@@ -50,4 +50,5 @@ class ProblemLog:
         for change, listed, others in (("ended", before, self._logged), ("began", self._logged, before)):
             for problem in (each for each in listed if each not in others):
                 where = f" on {names(problem.node)}" if problem.node else ""
-                self._node.events.tell("problem", f"{change}{where}: {problem.cause}", deployment=state.name)
+                message = f"{change}{where}: {problem.cause}"
+                self._node.events.tell("problem", message, deployment=state.name, is_common=True)

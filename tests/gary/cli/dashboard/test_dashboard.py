@@ -218,9 +218,32 @@ def test_the_keyboard_reaches_an_application_and_copies_a_command_that_works(sin
     print(f"the page showed the change after {time.monotonic() - started:.1f} s")
     assert browser.driver.switch_to.active_element.accessible_name == name.replace("=1", "=2"), "the focus stays"
 
-    browser.emulate(360)
-    assert browser.driver.execute_script("return document.documentElement.scrollWidth") <= 360
-    browser.emulate(1200)
+    assert browser.too_narrow() == []
+
+
+def test_the_focus_stays_on_its_application_when_others_come_before_it(single, browser):
+    def deploy(name, script):
+        web = Service("web", runtime=RuntimeName.PROCESS, command=("sh", "-c", script))
+        single.agent.client.call(ops.DEPLOY, spec=to_json(Spec(name, (web,))))
+
+    def focus(name):
+        browser.wait_for(name, "[aria-label=Applications]")
+        browser.driver.execute_script("document.querySelector(arguments[0]).focus()", f"a[href='#/app/{name}']")
+
+    browser.driver.get(single.url)
+    focus("shop")
+    deploy("blog", "exec sleep 1000")
+    browser.wait_until(lambda: browser.text("[aria-label=Applications] tbody th").split() == ["blog", "shop"])
+    assert browser.driver.switch_to.active_element.text == "shop"
+    deploy("wiki", "exec sleep 1000")
+    browser.wait_until(lambda: browser.text("[aria-label=Applications] tbody th").split() == ["blog", "shop", "wiki"])
+    focus("wiki")
+    deploy("wiki", "exit 1")
+    browser.wait_until(lambda: browser.text("[aria-label=Applications] tbody th").split()[0] == "wiki")
+    assert browser.driver.switch_to.active_element.text == "wiki"
+    for name in ("blog", "wiki"):
+        single.agent.client.call(ops.REMOVE, app=name)
+    browser.wait_until(lambda: browser.driver.switch_to.active_element.text == "Applications")
 
 
 @pytest.mark.soak
@@ -256,4 +279,5 @@ def test_data_is_marked_stale_while_the_agent_is_down_and_its_events_survive(sin
     with single.agent.log.open("ab") as log:
         single.agent.process = subprocess.Popen(single.agent.process.args, stdout=log, stderr=log)
     browser.wait_until(lambda: not browser.text("[role=alert]"))
-    assert list(agent.stream(ops.EVENTS, app="shop"))[: len(before)] == before
+    assert list(agent.stream(ops.EVENTS, app="shop"))[: len(before) - 1] == before[:-1]
+    browser.wait_for("the state of web was unknown for", ".outages")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from dataclasses import replace
 
@@ -165,7 +166,8 @@ def test_an_open_page_stops_saying_healthy_when_the_only_host_dies():
 def losses(cluster):
     """Return the sentences of the timeline, oldest first."""
     (timeline,) = (node for node in page(cluster) if node and node.attributes.get("data-key") == "Timeline")
-    return [text_of([item]) for item in reversed(timeline.children[-1].children)]
+    (outages,) = (node for node in timeline.children if node and node.attributes.get("class") == "outages")
+    return [text_of([item]) for item in reversed(outages.children[1].children)]
 
 
 @pytest.mark.parametrize("fault", ["kill", "cut"])
@@ -184,6 +186,19 @@ def test_a_second_failover_leaves_the_first_in_the_timeline(fault):
     assert earlier == before
     assert later
     assert all(f"was lost with {second.name}; healthy on" in line for line in later)
+
+
+def test_an_outage_of_last_night_is_in_the_day_and_the_week_but_not_in_the_hour():
+    cluster = settled(cluster_of(1, 1), app(1))
+    (host,) = cluster.hosts
+    host.engine.crash(host.engine.present(cluster.clock.now)[0].id, cluster.clock.now, 7)
+    cluster.driver.engine_changed(host)
+    cluster.run(20.0)
+    cluster.driver.skip_time(host, 6 * 3600.0)
+    hour, day = (text_of(application_page(page_data(cluster), "shop", "", period)) for period in ("hour", "day"))
+    assert "last hour last day (1 outage) last week (1 outage)" in hour
+    assert ["No service was down in this time" in each for each in (hour, day)] == [True, False]
+    assert re.search(r"✕ down \S+ \S+ web was down for \S+ s: web/1 on n0: the container exited with code 7", day)
 
 
 def mixed_cluster():

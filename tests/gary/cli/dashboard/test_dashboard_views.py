@@ -1,6 +1,7 @@
 """What the dashboard's pages show for given answers. ``test_dashboard.py`` uses a browser."""
 
 import json
+import re
 import time
 from collections import Counter
 from types import SimpleNamespace
@@ -9,8 +10,9 @@ import pytest
 
 from gary.cli.connection.client import Client
 from gary.cli.dashboard import feeds
-from gary.cli.dashboard.application import application_page, newest_lines
-from gary.cli.dashboard.elements import note, plain, tag
+from gary.cli.dashboard.application import application_page
+from gary.cli.dashboard.elements import fixes, note, plain, tag
+from gary.cli.dashboard.logs import newest_lines
 from gary.cli.dashboard.overview import overview_page
 from gary.cli.dashboard.pages import render
 from gary.compose import load
@@ -89,6 +91,19 @@ def test_the_logs_have_the_newest_lines_of_every_replica(is_dated):
     assert is_dated or [item["line"] for item in shown[-8:]] == ["49"] * 8
 
 
+def test_the_lines_of_stdout_and_stderr_keep_their_order():
+    streams = ["stderr", "stdout", "stdout", "stderr"]
+    items = [{"slot": "web/1", "node_name": "a", "stream": each, "line": "", "timestamp": "1"} for each in streams]
+    assert [item["stream"] for item in newest_lines(items)] == streams
+
+
+def test_each_command_in_a_fix_can_be_copied_and_one_for_another_host_gets_no_options():
+    texts = "see 'gary status shop'; if it's fine, run: gary accept shop/db", "run 'gary doctor' there", "free the port"
+    shown = plain(fixes({"fix": text} for text in texts), str, lambda text: with_invocation(text, "gary -H h"))
+    copied = re.findall(r'"data-copy": "([^"]*)"', json.dumps(shown))
+    assert copied == ["gary -H h status shop", "gary -H h accept shop/db", "gary doctor"]
+
+
 def test_advice_gets_the_options_of_the_dashboard_but_a_log_line_does_not():
     node = tag("p", "run: gary ps", tag("samp", "run: gary ps"))
     shown = plain(node, str, lambda text: with_invocation(text, "gary --socket s"))
@@ -104,7 +119,7 @@ def pages(cluster, host):
     data = SimpleNamespace(
         nodes=cluster.answer(host, "nodes")["nodes"],
         call=lambda operation, **given: call(operation, **given) if operation.name in ("ps", "status") else None,
-        fetch=lambda key, ask: None,
+        fetch=lambda key, ask, pause_s=0.0: None,
         predict=lambda key, ask: ask(SimpleNamespace(call=call)),
         placeholder=lambda *key: note(),
         unseen_names=[],

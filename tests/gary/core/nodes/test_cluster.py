@@ -55,7 +55,7 @@ class Observer:
             make_swim(node=A),
             engines,
             self.advertising,
-            lambda kind, message: self.logged.append(message),
+            lambda kind, message, node, status: self.logged.append(message),
             lambda node: node[:8],
         )
         self.cluster.start((B,), (), 10.0)
