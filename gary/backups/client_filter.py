@@ -11,11 +11,12 @@ import asyncio
 import hashlib
 import shutil
 from collections.abc import Iterable, Iterator
-from ipaddress import IPv4Address, ip_address
+from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
 from typing import Final
 
 from gary.core.io.backup_requests import ClosedContainer, KeepClientsOut
+from gary.model.ipv6_addresses import ipv6_address
 from gary.network.base import NetworkFailed
 from gary.network.system_tools import run, table_removal
 
@@ -91,6 +92,12 @@ def _port_rules(container: ClosedContainer) -> Iterator[str]:
 def _address_rules(container: ClosedContainer) -> Iterator[str]:
     if not container.addresses:
         return
+    if container.ipv6_addresses:
+        own = ", ".join(sorted(str(IPv6Address(each)) for each in container.ipv6_addresses))
+        peers = ", ".join(
+            (own, *(ipv6_address(each) for each in sorted({*container.admitted} - {*container.addresses})))
+        )
+        yield f"ip6 daddr {{ {own} }} ip6 saddr != {{ {peers} }} goto refused"
     match = f"ip daddr {_set(container.addresses)} ip saddr != {_set((*container.addresses, *container.admitted))}"
     if container.ports and all(port.host is not None for port in container.ports):
         # A member of a cluster may connect to its own published port. The engine's proxy passes that on.

@@ -18,12 +18,12 @@ from gary.compose.errors import ComposeError, ComposeErrors, InvalidValue, Place
 from gary.compose.external_networks import external_networks
 from gary.compose.fixed_addresses import check_fixed_addresses
 from gary.compose.interpolation import Lookup
+from gary.compose.ipv6_networks import with_ipv6_networks, with_ipv6_subnets
 from gary.compose.jobs import with_jobs_as_services
 from gary.compose.mounts import read_volumes, short_syntax_paths, table_of
 from gary.compose.names import WRITTEN_NAME_RULE, with_normalized_names, with_original_name_alias
 from gary.compose.networks import (
     Names,
-    has_custom_settings,
     read_networks,
     with_ingress_networks,
 )
@@ -42,6 +42,7 @@ from gary.spec import Service, Spec, SpecError, from_json, to_json
 from gary.spec.floating_addresses import address_faults
 from gary.spec.host_data import source_of
 from gary.spec.limits import (
+    DEFAULT_NETWORK,
     MOUNTS_MAX,
     NAME,
     NAME_RULE,
@@ -50,7 +51,7 @@ from gary.spec.limits import (
     RESILIENCE_MAX,
     SERVICES_MAX,
 )
-from gary.spec.model import Mount
+from gary.spec.model import Mount, Network
 from gary.spec.networks import network_faults
 from gary.spec.replica_data import divided_data_faults
 from gary.spec.replication_faults import replication_faults
@@ -266,9 +267,11 @@ def _application(
                 f"no service mounts {source[:64]!r}",
                 "Spell the volume or path as it appears under the service's volumes",
             )
-    services, networks = with_ingress_networks(services, networks, tree)
+    networks = with_ipv6_subnets(services, networks, tree, problems, assembly.warn)
+    services, networks = with_ingress_networks(*with_ipv6_networks(services, networks), tree)
     joined = {network for service in services for network in service.networks}
-    special = tuple(networks[key] for key in sorted(joined & networks.keys()) if has_custom_settings(networks[key]))
+    joined |= {DEFAULT_NETWORK for each in services if each.network_mode == "bridge" and not each.networks}
+    special = tuple(networks[key] for key in sorted(joined & networks.keys()) if networks[key] != Network(key))
     spec = Spec(name, services, resilience, special, backup=read_backup(gary, declarations, problems))
     _check_conflicts(spec, tree, problems)
     return spec, in_build_order(builds, services, problems), declarations

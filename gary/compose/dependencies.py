@@ -130,9 +130,9 @@ def _in_order(
     """Return the service names in dependency order. If there is a cycle, report it and return an empty sequence."""
     awaited = {name: {link.dependency.service: link.place for link in links} for name, links in written.items()}
     for name, service in services.items():
-        mode = _under(entries[name], "network_mode")
-        if mode is not None and service.network_of in services.keys() - {name}:
-            awaited[name].setdefault(service.network_of, mode.place)
+        for key, owner in service.shared_namespaces.items():
+            if (mode := _under(entries[name], key)) is not None and owner in services.keys() - {name}:
+                awaited[name].setdefault(owner, mode.place)
     try:
         return tuple(TopologicalSorter(awaited).static_order())
     except CycleError as error:

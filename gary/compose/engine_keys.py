@@ -26,7 +26,7 @@ from gary.compose.readers import (
     text,
 )
 from gary.compose.tree import Entry, Node, Table, Text
-from gary.spec.limits import BYTES_MAX, COUNT_MAX
+from gary.spec.limits import BYTES_MAX, COUNT_MAX, NAME
 from gary.spec.model import Device, DeviceRequest, Ulimit
 from gary.spec.platforms import platform
 
@@ -207,12 +207,12 @@ def _single(parse: Callable[[str], object]) -> Callable[[Node, Problems], object
 
 def _namespace(*words: str) -> Callable[[Node, Problems], str]:
     def read(node: Node, problems: Problems) -> str:
-        if text(node).startswith(("service:", "container:")):
-            reason = (
-                "cannot share a namespace with another container, which may run on another node; expected one of "
-                f"{', '.join(words)}"
-            )
-            raise InvalidValue(node.place, reason, "Run both programs in one container")
+        kind, _, name = text(node).partition(":")
+        if kind == "service" and NAME.fullmatch(name):
+            return text(node)
+        if kind == "container":
+            reason = f"cannot share a namespace with {text(node)[:64]!r}: that container may run on another node"
+            raise InvalidValue(node.place, reason, "Use service:NAME with a service of this file")
         return text(node) and one_of(*words)(node)
 
     return read

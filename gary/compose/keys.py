@@ -269,12 +269,18 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "attachable": Supported("Ignored: only the services of Gary applications can join a private network."),
         "labels": Supported("Ignored: Gary sets its own labels on the networks that it creates in engines."),
         "enable_ipv4": Supported("Only `true` is supported."),
-        "enable_ipv6": Supported("Only `false` is supported: private networks are IPv4 only."),
+        "enable_ipv6": Supported(
+            "`true` gives the containers [IPv6](../operating/networks.md#use-ipv6) for the internet and for published "
+            "ports. Ignored for an external network."
+        ),
         "ipam": Supported(""),
     },
     NETWORK_IPAM: {
         "driver": Supported("Only `default` is supported."),
-        "config": Supported("One IPv4 range. IPv6 ranges are ignored, with a warning. Default: Gary chooses a range."),
+        "config": Supported(
+            "One IPv4 range, and one IPv6 range from /32 to /112, which is used only with `ipv6_address`. Default: "
+            "Gary chooses the ranges."
+        ),
         "options": _IGNORED_IPAM,
     },
     IPAM_CONFIG: {
@@ -392,8 +398,10 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "runtime": Supported(
             "An OCI runtime that the node's engine has, such as `runsc`. This is unrelated to `x-gary.runtime`."
         ),
-        "pid": Supported("Only `host` is supported."),
-        "ipc": Supported("`host`, `private`, `shareable` or `none`."),
+        "pid": Supported(
+            "`host`, or `service:NAME` to be its [sidecar](../operating/networks.md#use-another-services-network)."
+        ),
+        "ipc": Supported("`host`, `private`, `shareable`, `none`, or `service:NAME` if NAME has `shareable`."),
         "deploy": Supported(""),
         "x-gary": Supported("Gary-specific settings for the service."),
         "attach": Supported("Ignored: `gary deploy` does not show logs."),
@@ -567,7 +575,13 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "service's containers have their own addresses, and send traffic from those. So a setting that trusts this "
             "address as a client's, or listens on it, is refused."
         ),
-        "ipv6_address": _ADDRESS,
+        "ipv6_address": Supported(
+            "The address of the service's only container. It must be in the network's IPv6 `subnet`. It "
+            "[ties](data.md#ties) all services of the network to one host, and rules out `partition: failover`."
+        ),
+        "use_service_name_alias": Supported(
+            "`false`: the service's name does not resolve in this network. Its aliases and `APP_SERVICE` still do."
+        ),
         "link_local_ips": _ADDRESS,
         "mac_address": Rejected("a MAC address per network is not supported", "Set mac_address on the service"),
         "driver_opts": Rejected(

@@ -22,6 +22,7 @@ from gary.spec.model import Alias, EndpointMode, Network, RuntimeName, Service
 from gary.spec.networks import parse_subnet
 
 Entries = Mapping[str, Entry]
+_Options = Sequence[tuple[str, str | None, Place]]
 
 _DRIVERS: Final = ("bridge", "overlay")
 _BUILT_IN_NETWORKS: Final = {
@@ -39,22 +40,19 @@ _REFUSED_DRIVERS: Final = {
     **dict.fromkeys(("none", "null"), ("it provides no network", _BUILT_IN_NETWORKS["none"])),
     "host": ("it uses the host's own network", _BUILT_IN_NETWORKS["host"]),
 }
-_IPV4_ONLY: Final = "IPv6 settings are ignored: private networks are IPv4 only"
-_IPV6_HINT: Final = (
-    "Remove the key; published ports still accept IPv6 clients. To connect over IPv6, use network_mode: host"
-)
 _POOL_KEYS_WITHOUT_EFFECT: Final = {
     "gateway": "each node gets a part of the subnet and its own gateway",
     "ip_range": "containers get addresses from the whole subnet",
     "aux_addresses": "Gary does not reserve these addresses",
 }
+_IPV6_OPTION: Final = "com.docker.network.enable_ipv6"
 _OPTIONS: Final[Mapping[str, str]] = {
     "encrypted": "",
     "com.docker.network.bridge.name": "",
     "com.docker.network.bridge.default_bridge": "",
     "com.docker.network.bridge.gateway_mode_ipv6": "",
     "com.docker.network.driver.mtu": "",
-    "com.docker.network.enable_ipv6": "false",
+    _IPV6_OPTION: "",
     "com.docker.network.host_ipv6": "",
     "com.docker.network.driver.overlay.vxlanid_list": "",
     "com.docker.network.bridge.enable_icc": "true",
@@ -67,11 +65,17 @@ _OPTIONS: Final[Mapping[str, str]] = {
 
 Other values change what the containers can reach, so they are errors.
 """
+_OPTIONS_WITH_IPV6: Final = {
+    **_OPTIONS,
+    "com.docker.network.bridge.gateway_mode_ipv6": "nat",
+    "com.docker.network.host_ipv6": "::",
+}
 _DOCKER_OPTION: Final = "com.docker.network."
 """The prefix of the options that Docker's own drivers act on. They ignore any other."""
 _ISOLATION_HINT: Final = "Set internal: true to block traffic to the outside; containers can still reach their host"
 _OPTION_HINTS: Final = {
-    "com.docker.network.enable_ipv6": _IPV6_HINT,
+    "com.docker.network.bridge.gateway_mode_ipv6": "Remove it and publish the ports, or use network_mode: host",
+    "com.docker.network.host_ipv6": "Remove it, or use network_mode: host",
     "com.docker.network.bridge.gateway_mode_ipv4": _ISOLATION_HINT,
     "com.docker.network.bridge.inhibit_ipv4": _ISOLATION_HINT,
     "com.docker.network.bridge.enable_icc": "Put services that must not reach each other into separate networks",
@@ -126,20 +130,27 @@ def _network(name: str, node: Node, problems: Problems, warn: WarnAt) -> Network
     if shared_name != normalized_name(shared_name):
         shared_name = normalized_name(shared_name)
         warn(node.place, f"Gary normalizes the name of this shared network to {shared_name}")
+    options = pairs(entries["driver_opts"].value, problems) if "driver_opts" in entries else ()
+    ipv6 = _ipv6(entries, options, problems)
     _check_driver(entries, problems, warn)
+    _check_options(options, _OPTIONS_WITH_IPV6 if ipv6 else _OPTIONS, problems, warn)
     if "enable_ipv4" in entries and not problems.read(parsed(flag), entries["enable_ipv4"].value, True):
         reason = "IPv4 cannot be disabled: containers in a private network reach each other over IPv4"
         problems.add(entries["enable_ipv4"].value.place, reason, "Remove the key")
-    if "enable_ipv6" in entries and problems.read(parsed(flag), entries["enable_ipv6"].value, False):
-        reason = "IPv6 cannot be enabled: private networks are IPv4 only"
-        problems.add(entries["enable_ipv6"].value.place, reason, _IPV6_HINT)
     if "attachable" in entries:
         problems.read(parsed(flag), entries["attachable"].value, False)
     if "labels" in entries:
         pairs(entries["labels"].value, problems)
     subnet = _subnet(entries["ipam"].value, problems, warn) if "ipam" in entries else ""
     internal = "internal" in entries and problems.read(parsed(flag), entries["internal"].value, False)
-    return Network(name, internal, shared_name, subnet=subnet)
+    return Network(name, internal, shared_name, subnet=subnet, ipv6=None if external else ipv6)
+
+
+def _ipv6(entries: Entries, options: _Options, problems: Problems) -> bool | None:
+    if "enable_ipv6" in entries:
+        return problems.read(parsed(flag), entries["enable_ipv6"].value, False)
+    written = (Text(place, value or "") for name, value, place in options if name == _IPV6_OPTION)
+    return next((problems.read(parsed(flag), each, False) for each in written), None)
 
 
 def _subnet(node: Node, problems: Problems, warn: WarnAt) -> str:
@@ -149,12 +160,8 @@ def _subnet(node: Node, problems: Problems, warn: WarnAt) -> str:
         problems.read(parsed(_address_driver), ipam["driver"].value, "")
     if "options" in ipam:
         warn(ipam["options"].place, "ipam options are ignored: Gary assigns the addresses")
-    pools = []
-    for config in problems.read(items, ipam["config"].value, ()) if "config" in ipam else ():
-        if _is_ipv6(under(config, "subnet")):
-            warn(config.place, _IPV4_ONLY)
-        else:
-            pools.append(config)
+    configs = problems.read(items, ipam["config"].value, ()) if "config" in ipam else ()
+    pools = [config for config in configs if not _is_ipv6(under(config, "subnet"))]
     for extra_pool in pools[1:]:
         problems.add(extra_pool.place, "a private network can have only one IPv4 range", "Remove this range")
     pool = table_of(pools[0], keys.IPAM_CONFIG, problems) if pools else {}
@@ -196,10 +203,11 @@ def _check_driver(entries: Entries, problems: Problems, warn: WarnAt) -> None:
             entries["driver"].place,
             f"driver {driver[:64]!r} is ignored: Gary creates the network itself, across all nodes",
         )
-    if "driver_opts" not in entries:
-        return
-    for name, value, place in pairs(entries["driver_opts"].value, problems):
-        wanted = _OPTIONS.get(name)
+
+
+def _check_options(options: _Options, accepted: Mapping[str, str], problems: Problems, warn: WarnAt) -> None:
+    for name, value, place in options:
+        wanted = accepted.get(name)
         if wanted is None and name.startswith(_DOCKER_OPTION):
             reason = f"unsupported driver option {name[:64]!r}: Gary creates the network itself"
             problems.add(place, reason, "Remove it only if the services do not depend on its effect")
@@ -256,7 +264,9 @@ def network_fields(name: str, entries: Entries, file: Names, problems: Problems)
         "networks": () if is_plain or has_mode else networks,
         "aliases": tuple(sorted((alias for alias in aliases if alias.name != name), key=repr)),
         "links": _links(entries, file.services, problems),
-        "addresses": tuple(sorted(_fixed_addresses(joined, problems))),
+        "addresses": _per_network(joined, "ipv4_address", _ipv4, problems),
+        "ipv6_addresses": _per_network(joined, "ipv6_address", _ipv6_address, problems),
+        "unnamed_in": tuple(sorted(network for network, options in joined.items() if not _is_named(options, problems))),
         **(problems.read(_network_mode, entries["network_mode"].value, {}) if has_mode else {}),
         **_dns_fields(entries, problems),
     }
@@ -278,21 +288,33 @@ def _network_mode(node: Node) -> dict[str, str]:
     return {"network_mode": "bridge" if written == "default" else written}
 
 
-def _fixed_addresses(joined: Mapping[str, Entries], problems: Problems) -> Iterator[tuple[str, str]]:
-    for network, options in joined.items():
-        if "ipv4_address" in options and (address := problems.read(parsed(_ipv4), options["ipv4_address"].value, "")):
-            yield network, address
+def _per_network(
+    joined: Mapping[str, Entries], key: str, parse: Callable[[str], str], problems: Problems
+) -> tuple[tuple[str, str], ...]:
+    written = ((network, options[key].value) for network, options in sorted(joined.items()) if key in options)
+    return tuple((network, found) for network, node in written if (found := problems.read(parsed(parse), node, "")))
 
 
 def _ipv4(written: str) -> str:
     if ":" in _address(written):
-        raise ValueError(f"invalid address {written}: private networks are IPv4 only")
+        raise ValueError(f"invalid address {written}: expected an IPv4 address")
     return written
 
 
+def _ipv6_address(written: str) -> str:
+    if ":" not in _address(written) or "%" in written:
+        raise ValueError(f"invalid address {written[:64]}: expected an IPv6 address such as fd00:1::2")
+    return _address(written)
+
+
+def _is_named(options: Entries, problems: Problems) -> bool:
+    entry = options.get("use_service_name_alias")
+    return entry is None or problems.read(parsed(flag), entry.value, True)
+
+
 def has_custom_settings(network: Network | None) -> bool:
-    """Whether the network has non-default settings: it is internal, shared with other applications, or has a subnet."""
-    return network is not None and network != Network(network.name)
+    """Whether the network has non-default settings: it is internal or shared, or has a subnet or IPv6."""
+    return network is not None and network not in (Network(network.name), Network(network.name, ipv6=False))
 
 
 def _joined(entries: Entries, declared: Mapping[str, Network], problems: Problems) -> dict[str, Entries]:
@@ -470,6 +492,12 @@ def check_network(service: Service, entries: Entries, deploy: Entries, problems:
         problems.add(entries["links"].place, reason, hint)
 
 
+def unused_name(wanted: str, taken: Collection[str]) -> str:
+    """Return a name for a network that Gary adds."""
+    stem = wanted[:_STEM_CHARACTERS_MAX]
+    return next(name for name in chain([stem], (f"{stem}-{n}" for n in count(2))) if name not in taken)
+
+
 def with_ingress_networks(
     services: Sequence[Service], declared: Mapping[str, Network], tree: Table
 ) -> tuple[tuple[Service, ...], dict[str, Network]]:
@@ -489,10 +517,7 @@ def with_ingress_networks(
             hint = "To keep them closed, remove them; to open them, add a network that is not internal"
             raise Conflict(ports.place, reason, hint)
         if joined and all(network.external_name for network in joined):
-            stem = f"ingress-{service.name}"[:_STEM_CHARACTERS_MAX]
-            name = next(
-                candidate for candidate in chain([stem], (f"{stem}-{n}" for n in count(2))) if candidate not in networks
-            )
+            name = unused_name(f"ingress-{service.name}", networks)
             networks[name] = Network(name, internal=True)
             found.append(replace(service, networks=tuple(sorted((*service.networks, name)))))
         else:

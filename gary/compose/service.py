@@ -36,7 +36,7 @@ from gary.compose.readers import (
 from gary.compose.runtimes import check_runtime
 from gary.compose.schedules import schedule_fields
 from gary.compose.secrets_and_configs import Declarations, read_files
-from gary.compose.service_references import volumes_from_mounts, with_network_of_service
+from gary.compose.service_references import volumes_from_mounts, with_namespaces_of_services
 from gary.compose.swarm_spellings import normalized_deploy
 from gary.compose.tree import Entry, Items, Node, Table, Text
 from gary.model.identity import normalized_name
@@ -95,7 +95,7 @@ def read_service(name: str, entry: Entry, service_context: ServiceContext) -> Se
     if not isinstance(entry.value, Table):
         problems.read(table, entry.value, None)
         return Service(name)
-    entries = with_network_of_service(
+    entries = with_namespaces_of_services(
         keys.supported_entries(entry.value, keys.SERVICE, problems), service_context.services
     )
     deploy = {}

@@ -10,23 +10,22 @@ from gary.compose.readers import text
 from gary.compose.tree import Entry, Items, Node, Table, Text
 from gary.spec.host_data import source_of
 from gary.spec.model import Mount, MountType
+from gary.spec.sidecars import NAMESPACES
 
 Entries = Mapping[str, Entry]
 
 _DEPTH_MAX = 32
 
 
-def with_network_of_service(entries: Entries, services: Entries) -> Entries:
-    """Rewrite ``network_mode: container:NAME`` to ``service:SERVICE`` if one of ``services`` has that
-    ``container_name``.
-    """
-    mode = entries.get("network_mode")
-    if mode is None or not isinstance(mode.value, Text):
-        return entries
-    kind, _, container = mode.value.text.partition(":")
-    if kind != "container" or not (owner := _service_of(container, services)):
-        return entries
-    return {**entries, "network_mode": replace(mode, value=replace(mode.value, text=f"service:{owner}"))}
+def with_namespaces_of_services(entries: Entries, services: Entries) -> Entries:
+    """Rewrite a namespace's ``container:NAME`` to ``service:SERVICE`` if that service has the ``container_name``."""
+    found = dict(entries)
+    for key in NAMESPACES.keys() & entries.keys():
+        if isinstance(mode := entries[key].value, Text):
+            kind, _, container = mode.text.partition(":")
+            if kind == "container" and (owner := _service_of(container, services)):
+                found[key] = replace(entries[key], value=replace(mode, text=f"service:{owner}"))
+    return found
 
 
 def volumes_from_mounts(

@@ -176,6 +176,7 @@ class PrivateNetwork:
     - ``containers``: the addresses of the containers on all hosts that have a ``Standing``.
     - ``enclosures``: groups of container addresses on all hosts. A group exchanges traffic only with itself, with the
       ``proxies``, with the routers and with its own host. ``apply`` must fail if it cannot enforce that.
+    - ``ipv6``: its containers also have IPv6 addresses. None counts as False, unless the engine's default is True.
     """
 
     id: str
@@ -191,6 +192,7 @@ class PrivateNetwork:
     containers: tuple[tuple[str, Standing], ...] = ()
     enclosures: tuple[tuple[str, ...], ...] = ()
     proxies: tuple[str, ...] = ()
+    ipv6: bool | None = False
 
     @property
     def enclosed(self) -> set[str]:

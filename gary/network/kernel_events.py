@@ -15,6 +15,7 @@ IPV4_ADDRESSES_AND_ROUTES: Final = 0x50
 IPV6_ADDRESSES_AND_ROUTES: Final = 0x500
 ADDRESSES: Final = 0x110
 IPV4_SETTINGS: Final = 1 << 23
+IPV6_SETTINGS: Final = 1 << 24
 NFTABLES: Final = 1 << 6
 LOST: Final = 4
 """The type (NLMSG_OVERRUN) of an empty message that stands for all that did not fit into the socket's buffer."""

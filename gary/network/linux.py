@@ -279,6 +279,7 @@ class LinuxNetwork:
         ports = [(net.id, to.protocol, to.host_port, to.port) for net in plan.valid.networks for to in net.ingress]
         bridges = [bridge(network.id) for network in plan.valid.networks]
         isolated = [bridge(network.id) for network in plan.valid.networks if network.is_isolated]
+        with_ipv6 = [bridge(network.id) for network in plan.valid.networks if network.ipv6]
         valid, host, name = plan.valid, self._host_tables, self._namespace.name
 
         async def run(key: str, step: Callable[[], Awaitable[None]], step_input: object) -> None:
@@ -290,7 +291,7 @@ class LinuxNetwork:
                     failures.append(failure)
 
         async def filter_host() -> None:
-            await run("guard", partial(guard, host, name, bridges, isolated), (layout, isolated))
+            await run("guard", partial(guard, host, name, bridges, isolated, with_ipv6), (layout, isolated, with_ipv6))
             await run("fragments", partial(allow_fragments, host, name, self._settings.mtu), True)
 
         async def connect() -> None:

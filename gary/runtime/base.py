@@ -130,7 +130,7 @@ class Container:
       does. A runtime may forget that, or never know it.
     - ``signalled_at_s``: the Unix time at which that stop began, or an earlier one. It is 0 if that is unknown.
     - ``has_exited_by_itself``: the engine has seen it exit, and had not signalled it. A runtime may forget that too.
-    - ``network_owner``: the ID of the container whose network it joins at each start, if it is known to have one.
+    - ``network_owner``: the ID of the container whose namespaces it joins at each start, if it is known to have one.
     - ``command``: its program and arguments, if they are known.
     - ``networks``: the IDs of the private networks that it is connected to now, or None if the runtime cannot tell.
     """
@@ -237,6 +237,8 @@ class Attachment:
     - ``is_internal``: the network has no external connectivity.
     - ``reserved_names``: the engine must forward this container's DNS queries for these names to the router, even if
       another container in the network has one of them as its hostname.
+    - ``ipv6``, ``ipv6_subnet``: as in ``gary.spec.Network``.
+    - ``ipv6_address``: the container's, if the file has chosen it or its subnet. Otherwise the runtime derives it.
     """
 
     network: str
@@ -247,6 +249,9 @@ class Attachment:
     mtu: int
     is_internal: bool = False
     reserved_names: tuple[str, ...] = ()
+    ipv6: bool | None = False
+    ipv6_subnet: str = ""
+    ipv6_address: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -293,6 +298,7 @@ class NetworkLimit(StrEnum):
 
     PORTS_ON_ONE_ADDRESS = "ports"
     SEPARATED_CONTAINERS = "icc"
+    NO_IPV6 = "ipv6"
 
 
 @dataclass(frozen=True, slots=True)

@@ -307,7 +307,9 @@ class MemoryEngine:
             anonymous_volumes=volumes,
             exposed=exposed,
             hostname=hostname,
-            network_owner=service.network_mode.partition("container:")[2],
+            network_owner=max(
+                mode.partition("container:")[2] for mode in (service.network_mode, service.pid_mode, service.ipc_mode)
+            ),
             command=(*(service.entrypoint or ()), *(service.command or ())),
         )
         record = self._records[id] = _Record(container, service, behaviour)

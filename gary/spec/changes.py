@@ -217,6 +217,8 @@ _TITLES: Final[Mapping[str, str]] = {
     "share_data": "replicas share data",
     "same_everywhere": "shared storage (same_everywhere)",
     "aliases": "network aliases",
+    "unnamed_in": "networks without the service's name",
+    "ipv6_addresses": "IPv6 addresses",
     "endpoint_mode": "endpoint mode",
     "ingress": "ingress ports",
     "entries": "entry nodes",
@@ -403,7 +405,9 @@ def _display(value: object) -> str:
             return f"{name} in {network}" if network else name
         case Network(name, internal, external_name):
             kinds = ["internal"] * internal + [f"shared as {external_name}"] * bool(external_name)
-            kinds += [value.subnet] * bool(value.subnet)
+            kinds += filter(
+                None, (value.subnet, value.ipv6_subnet or {True: "IPv6", False: "no IPv6", None: ""}[value.ipv6])
+            )
             return f"{name} ({', '.join(kinds)})" if kinds else name
         case Dependency(name, condition, required):
             return f"{name} ({condition}{'' if required else ', not required'})"

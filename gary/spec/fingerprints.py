@@ -24,7 +24,7 @@ NOT_IN_CONTAINER: Final = frozenset(
         *("update", "rollback", "rollback_parallelism", "is_job", "spread", "pull_policy", "healthcheck_defaults"),
         *("routing_labels", "include_data", "exclude_data", "timeout_s", "floating_addresses", "address_claim"),
         *("stopped", "restart_mark", "start_clock", "is_unless_stopped", "is_heal_explicit", "is_at_most_once"),
-        *("colocate", "local_sites", "data_defaults", "hostnames", "is_done", "is_only_scheduled"),
+        *("colocate", "local_sites", "data_defaults", "hostnames", "is_done", "is_only_scheduled", "unnamed_in"),
         *("code", "group", "is_confined", "approved_volumes", "is_isolated"),
     }
 )

@@ -134,7 +134,7 @@ def _claim_faults(service: Service, claim: Service | None) -> Iterator[Fault]:
     elif claim.floating_addresses or claim.schedule or claim.replicas or claim.mode is Mode.GLOBAL:
         reason = f"service {name} runs only to claim the address, so it cannot have replicas, a schedule or an address"
         yield Fault(key, reason, "Use a separate service for the command")
-    elif claim.runtime is not RuntimeName.DOCKER or claim.network_of or claim.replicate or claim.constraints:
+    elif claim.runtime is not RuntimeName.DOCKER or claim.namespace_owner or claim.replicate or claim.constraints:
         reason = f"service {name} must be able to run as a container on any host that may hold the address"
         yield Fault(key, reason, "Remove its x-gary.runtime, x-gary.replicate, network_mode and placement constraints")
 

@@ -369,10 +369,13 @@ class Service(Derivable):
       port.
     - ``entries``: constraints that select the nodes, members or not, that listen on the ingress ports instead.
     - ``addresses``: the service's fixed IP addresses, as (network, address) pairs.
+    - ``ipv6_addresses``: like ``addresses``, but each is on the container itself, and reachable only on its host.
+    - ``unnamed_in``: the networks in which the service's name does not resolve to it.
     - ``network_of``: the service whose network namespace the containers share. ``network_mode`` is then ``none``.
     - ``extra_hosts``: ``name:address`` strings, as engines expect them.
     - ``dns``: DNS servers for names that Gary does not resolve.
     - ``log_driver``, ``engine_runtime``, ``pid_mode``, ``ipc_mode``: passed to the engine; empty means its default.
+      The last two may be ``service:NAME``.
     - ``replaced_with``: the fingerprints and editions of the services whose updates also replace these containers.
     - ``service_labels``: labels of the service, which are not set on its containers.
     - ``shm_size_bytes``: the size of ``/dev/shm``; 0 means the engine's default.
@@ -533,6 +536,22 @@ class Service(Derivable):
     hostnames: tuple[tuple[str, str], ...] = ()
     is_done: bool = False
     is_only_scheduled: bool = False
+    ipv6_addresses: tuple[tuple[str, str], ...] = ()
+    unnamed_in: tuple[str, ...] = ()
+
+    @property
+    def shared_namespaces(self) -> dict[str, str]:
+        """The service whose namespace the containers join, by the Compose key that says so."""
+        modes = ("pid", self.pid_mode), ("ipc", self.ipc_mode)
+        found = {key: mode.removeprefix("service:") for key, mode in modes if mode.startswith("service:")}
+        return {"network_mode": self.network_of} | found if self.network_of else found
+
+    @property
+    def namespace_owner(self) -> str:
+        """The one service in ``shared_namespaces``, of which this one is a sidecar. Empty if there is none."""
+        if self.network_of or not (self.pid_mode or self.ipc_mode):
+            return self.network_of
+        return next(iter(self.shared_namespaces.values()), "")
 
     @property
     def may_configure_network(self) -> bool:
@@ -554,6 +573,8 @@ class Network:
     - ``key``: a secret with which this application's nodes prove that they may use the shared network. It is not shown
       to users.
     - ``subnet``: the address range, such as ``172.20.0.0/24``. If it is empty, Gary chooses one.
+    - ``ipv6``: whether its containers also get IPv6 addresses. None leaves that to each host's engine.
+    - ``ipv6_subnet``: the range of those addresses. It is set only if a service has a fixed one.
     """
 
     name: str
@@ -561,6 +582,8 @@ class Network:
     external_name: str = ""
     key: str = ""
     subnet: str = ""
+    ipv6: bool | None = None
+    ipv6_subnet: str = ""
 
 
 @dataclass(frozen=True, slots=True)

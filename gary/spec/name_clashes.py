@@ -78,4 +78,5 @@ def _warnings(spec: Spec, network: Network, members: Sequence[Service], name: st
 
 
 def _names(service: Service, network: str) -> set[str]:
-    return {service.name, *(alias.name.lower() for alias in service.aliases if alias.network in ("", network))}
+    own = () if network in service.unnamed_in else (service.name,)
+    return {*own, *(alias.name.lower() for alias in service.aliases if alias.network in ("", network))}

@@ -7,8 +7,10 @@ from ipaddress import IPv4Address, IPv4Network
 from itertools import combinations
 from typing import Final
 
+from gary.spec.ipv6 import ipv6_faults
 from gary.spec.limits import DEFAULT_NETWORK
-from gary.spec.model import EndpointMode, Fault, Network, RuntimeName, Service, Spec
+from gary.spec.model import EndpointMode, Fault, Network, Service, Spec
+from gary.spec.sidecars import sidecar_faults
 
 PRIVATE: Final = tuple(map(IPv4Network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16")))
 """The private IPv4 ranges of RFC 1918."""
@@ -53,12 +55,9 @@ def network_faults(spec: Spec) -> Iterator[Fault]:
     """Yield the conflicts in a spec's network settings, such as overlapping subnets or duplicate addresses."""
     yield from _subnet_faults(spec)
     yield from _address_faults(spec)
+    yield from ipv6_faults(spec)
+    yield from sidecar_faults(spec)
     for service in spec.services:
-        if service.network_of and (reason := _unfit_owner(service, spec.service(service.network_of))):
-            keys = ("services", service.name, "network_mode")
-            yield Fault(
-                keys, f"cannot use the network of service {service.network_of!r}: {reason}", "Choose another service"
-            )
         if any(port.host_ip for port in service.ingress):
             reason = "an ingress port cannot have a host_ip, because it is open on all addresses"
             yield Fault(("services", service.name, "ports"), reason, "Use mode: host")
@@ -105,14 +104,3 @@ def _address_faults(spec: Spec) -> Iterator[Fault]:
                 yield Fault(
                     keys, "a fixed address cannot be combined with endpoint_mode: dnsrr", "Remove one of the two"
                 )
-
-
-def _unfit_owner(sidecar: Service, owner: Service | None) -> str:
-    """Return the reason why ``sidecar`` cannot share the network namespace of ``owner``, or "" if it can."""
-    if owner is None:
-        return "the application has no such service"
-    if owner.network_of:
-        return "that service uses another service's network itself"
-    if RuntimeName.DOCKER is not owner.runtime:
-        return "that service may run without a container"
-    return "" if owner.mode is sidecar.mode else f"that service is {owner.mode}, but this one is {sidecar.mode}"

@@ -95,6 +95,7 @@ def plain_service(service: Service) -> dict[str, Any]:
 
 _MAPS: Final = frozenset(
     {"environment", "labels", "links", "addresses", "log_options", "service_labels", "sysctls", "options", "hostnames"}
+    | {"ipv6_addresses"}
 )
 """Fields that hold pairs of name and value."""
 _REQUIRED: Final[Mapping[type, frozenset[str]]] = {

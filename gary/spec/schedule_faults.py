@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from gary.spec.model import Condition, Fault, RestartCondition, Spec
+from gary.spec.sidecars import NAMESPACES
 
 
 def schedule_faults(spec: Spec) -> Iterator[Fault]:
@@ -18,9 +19,10 @@ def schedule_faults(spec: Spec) -> Iterator[Fault]:
             reason = f"cannot depend on service {name}, which runs only on a schedule"
             hint = f"Remove the dependency, or depend on a copy of {name} without a schedule"
             yield Fault((*keys, "depends_on"), reason, hint)
-        if service.network_of in scheduled:
-            reason = f"cannot use the network of service {service.network_of}, which runs only on a schedule"
-            yield Fault((*keys, "network_mode"), reason, "Remove network_mode")
+        for key, owner in service.shared_namespaces.items():
+            if owner in scheduled:
+                reason = f"cannot use the {NAMESPACES[key]} of service {owner}, which runs only on a schedule"
+                yield Fault((*keys, key), reason, f"Remove {key}")
         if service.timeout_s and not (service.is_job or service.schedule or service.name in awaited):
             hint = "Set x-gary.schedule or deploy.mode: replicated-job, or remove the timeout"
             yield Fault((*keys, "x-gary", "timeout"), "only a job can have a timeout", hint)

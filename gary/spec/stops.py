@@ -39,7 +39,7 @@ def started(spec: Spec, names: Collection[str], stopped_by_hand: Collection[str]
 
 
 def needed_by(service: Service) -> Iterable[str]:
-    return service.network_of, *(each.service for each in service.depends_on)
+    return service.namespace_owner, *(each.service for each in service.depends_on)
 
 
 def with_needed(spec: Spec, names: Iterable[str], needs: Callable[[Service], Iterable[str]] = needed_by) -> set[str]:

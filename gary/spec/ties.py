@@ -21,6 +21,7 @@ from gary.spec.hooks import owner_of
 from gary.spec.host_data import group_name, shown_source, users_of_data
 from gary.spec.local_paths import shared_paths
 from gary.spec.model import Mode, Port, RuntimeName, Service, Spec
+from gary.spec.sidecars import NAMESPACES
 from gary.spec.stops import as_started
 
 _EVERY_ADDRESS: Final = ("", "0.0.0.0", "::")
@@ -89,8 +90,12 @@ def required_ties(spec: Spec) -> Iterator[Tie]:
     for shown, names in users_of_data(spec):
         yield _shared(names, shown)
     for service in replicated.values():
-        if service.network_of in replicated:
-            yield _tie({service.name, service.network_of}, f"{service.name} uses the network of {service.network_of}")
+        for key, owner in service.shared_namespaces.items():
+            if owner in replicated:
+                yield _tie({service.name, owner}, f"{service.name} uses the {NAMESPACES[key]} of {owner}")
+    for network in (each.name for each in spec.networks if each.ipv6_subnet):
+        if len(members := [name for name, each in replicated.items() if network in each.networks]) > 1:
+            yield _shared(members, f"the network {network}, which has a fixed IPv6 address")
     for group in placed_together(spec.services):
         yield _shared({service.name for service in group}, "a floating address")
     named: dict[str, set[str]] = {}

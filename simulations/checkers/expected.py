@@ -70,7 +70,7 @@ def version_of(service: Service) -> tuple[object, ...]:
 
 def _are_connected(first: Service, second: Service) -> bool:
     return any(
-        one.network_of == other.name or not _sources(one, is_written=True).isdisjoint(_sources(other))
+        one.namespace_owner == other.name or not _sources(one, is_written=True).isdisjoint(_sources(other))
         for one, other in ((first, second), (second, first))
     )
 

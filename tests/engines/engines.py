@@ -126,6 +126,8 @@ class Engine:
         self._process: Process | None = None
         self._listener: socket.socket | None = None
         self.is_socket_activated = False
+        self.settings: dict[str, object] = {}
+        """More for ``daemon.json``, from the next start."""
         self.socket = directory / "docker.sock"
         self.data = directory / "data"
 
@@ -158,7 +160,6 @@ class Engine:
                     f"--config-file={self._configuration()}",
                     f"--cgroup-parent=/{self._cgroup}",
                     "--exec-opt=native.cgroupdriver=cgroupfs",
-                    "--ip6tables=false",
                     "--log-level=warn",
                 ],
                 log,
@@ -170,7 +171,8 @@ class Engine:
     def _configuration(self) -> Path:
         """Write a separate configuration file, so that the engine ignores the real /etc/docker/daemon.json."""
         path = self._directory / "daemon.json"
-        path.write_text(json.dumps({"insecure-registries": [f"{NETWORK}.0/24"], **self.docker.settings}))
+        defaults = {"insecure-registries": [f"{NETWORK}.0/24"], "ip6tables": False}
+        path.write_text(json.dumps(defaults | self.docker.settings | self.settings))
         return path
 
     def wait_until_it_answers(self) -> None:

@@ -43,6 +43,7 @@ for router in $(ls /run/netns); do
     done
     ip netns delete $router
     for table in $router $router-guard; do nft "add table ip $table; delete table ip $table"; done
+    nft "add table ip6 $router-guard; delete table ip6 $router-guard"
     nft "add table bridge $router; delete table bridge $router"
     while grep -q /wireguard/${router}0.sock /proc/net/unix; do sleep 0.02; done
 done

@@ -153,7 +153,9 @@ def _only_needed(application: Application, name: str) -> Application:
     from gary.spec.stops import with_needed
 
     spec, bases = application.spec, {build.service: build.bases for build in application.builds}
-    needed = with_needed(spec, [name], lambda s: (s.network_of, *(to for _, to in s.links), *bases.get(s.name, ())))
+    needed = with_needed(
+        spec, [name], lambda s: (s.namespace_owner, *(to for _, to in s.links), *bases.get(s.name, ()))
+    )
     kept = tuple(replace(each, depends_on=(), replaced_with=()) for each in spec.services if each.name in needed)
     builds = tuple(build for build in application.builds if build.service in needed)
     return replace(application, spec=replace(spec, services=kept, backup=None, new_directories=()), builds=builds)

@@ -31,7 +31,10 @@ if TYPE_CHECKING:
     from gary.protocol.replies.deploy import DeployReply
 
 RETRY_ADVICE = "gary.retry_advice"
-"""A command that deploys a temporary file puts its own advice under this key of ``context.meta``."""
+"""A command that deploys a temporary file puts its own advice under this key of ``context.meta``.
+
+Such a file is Gary's own, so its containers do not get the proxies of Docker's client.
+"""
 
 
 @subcommand(
@@ -147,6 +150,10 @@ def deploy(
             ),
         ),
     ] = False,
+    allow_pending: Annotated[
+        bool,
+        typer.Option("--allow-pending", help="Deploy even if some replicas fit on no host yet, and let them wait."),
+    ] = False,
     use_secret: Annotated[
         list[str] | None,
         typer.Option(
@@ -180,6 +187,7 @@ def deploy(
 
     connection = connect_early(context.with_resource(contextlib.ExitStack()))
     from gary.cli.deploy.compose_files import ComposeSelection, read_application
+    from gary.cli.deploy.docker_ranges import check_docker_ranges
     from gary.cli.deploy.skipped_services import check_none_is_deployed
     from gary.cli.deploy.unsaved_data import with_unsaved_data_warnings
     from gary.cli.images.drill_builds import with_own_tags
@@ -200,13 +208,16 @@ def deploy(
     secrets = _secret_choices(use_secret or [])
     named, selected = list(map(normalized_name, services or ())), list[str]()
     choice = ComposeSelection(([file] if file else []) + (files or []), env_files or (), profiles or (), name, named)
-    found = read_application(choice, client(context))
+    found = read_application(
+        dataclasses.replace(choice, uses_proxies=RETRY_ADVICE not in context.meta), client(context)
+    )
     if named:
         from gary.cli.deploy.selected_services import select
 
         found, selected = select(found, named, with_deps=not no_deps)
     else:
         check_none_is_deployed(found, client(context))
+    check_docker_ranges(found, selected, client(context))
     found = found if build is False else with_own_tags(found, client(context))
     kept = images_to_keep(found.spec, keep_images or ())
     body: dict[str, object] = {"dry_run": dry_run, "replace": replace, "take_over": take_over, "new_data": new_data}
@@ -243,7 +254,8 @@ def deploy(
             def send(chosen: "LocalArtifacts") -> "DeployReply":
                 chosen = dataclasses.replace(chosen, preview=lambda plan: warned.extend(warn_before_change(plan)))
                 with progress_message(f"deploying {app}"), explain_ctrl_c(outcome, app):
-                    return bundle.with_notes(client(context).deploy({"spec": to_json(bundle.spec), **body}, chosen))
+                    request = {"spec": to_json(bundle.spec), **body, "must_fit": not allow_pending}
+                    return bundle.with_notes(client(context).deploy(request, chosen))
 
             if planned is not None and not dry_run:
                 taking_over.enter_context(planned.explaining_failure())
@@ -254,7 +266,7 @@ def deploy(
         print_changes(shown, as_json, dry_run=dry_run, warned=warned, with_members=verbose or detach)
         if not dry_run and not detach:
             flags = {"--replace": replace, "--build": build, "--no-build": build is False}
-            flags |= {"--take-over": take_over, "--no-deps": no_deps}
+            flags |= {"--take-over": take_over, "--no-deps": no_deps, "--allow-pending": allow_pending}
             advice = f"To roll back, run: {shell_command('gary rollback {}', app)}"
             if answer["created"] or planned is not None:
                 advice = context.meta.get(

@@ -102,7 +102,7 @@ class TakeOver:
         commands = " and ".join(f"'{shell_command('gary {} {}', verb, self.spec.name)}'" for verb in verbs)
         place = f"in {self.plan['directory'] or 'its directory'} on {self.plan['node_name']}"
         # A stopped container cannot start once its network has been removed.
-        recreates = {"--force-recreate": any(network.subnet for network in self.spec.networks)}
+        recreates = {"--force-recreate": any(each.subnet or each.ipv6_subnet for each in self.spec.networks)}
         up = shell_command("docker compose -p {} up -d {}", self.spec.name, recreates)
         return f"To return to Compose with all data, run {commands}, and then '{up}' {place}."
 

@@ -42,6 +42,7 @@ inspect() {
     fact groups id -nG "$1"
     fact socket_group stat -c %G $GARY_SOCKET
     fact version gary version --json
+    fact restic restic version
     fact nodes gary nodes --json
     fact ps gary ps --json
     fact volumes gary volumes --json

@@ -21,6 +21,7 @@ from gary.core.deployments.volumes.home_nodes import network_owner
 from gary.core.io.backup_requests import ClosedContainer, KeepClientsOut
 from gary.core.tasks import TaskFailed
 from gary.model.identity import Slot, service_of
+from gary.model.ipv6_addresses import ipv6_address
 from gary.network.base import gateway_of
 from gary.spec import PartKind
 
@@ -139,7 +140,8 @@ class ClosedSlots:
         # In the host's network, a peer cannot be told from a client.
         ports = () if is_on_host and len(peers) > 1 else service.ports
         addresses, gateways = tuple(each.address for each in own), tuple(gateway_of(each.subnet) for each in own)
-        return ClosedContainer(addresses, gateways, tuple(sorted(admitted)), ports, is_on_host)
+        ipv6 = tuple(each.ipv6_address or ipv6_address(each.address) for each in own if each.ipv6 is not False)
+        return ClosedContainer(addresses, gateways, tuple(sorted(admitted)), ports, is_on_host, ipv6)
 
     def _tell(self, error: str) -> None:
         self._node.events.tell("restore", error, deployment=self._deployment.name)
@@ -147,5 +149,6 @@ class ClosedSlots:
 
 def _with_network(state: State, slot: Slot) -> Slot:
     """Return the slot whose addresses and ports lead to ``slot``."""
-    owner = network_owner(state, slot, state.service(slot))
+    service = state.service(slot)
+    owner = network_owner(state, slot, service) if service and service.network_of else ""
     return owner if owner and state.service(owner) else slot

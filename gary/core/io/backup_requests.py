@@ -210,6 +210,7 @@ class ClosedContainer:
     """A container that only the IPv4 addresses ``admitted`` may connect to. It need not exist yet.
 
     ``addresses`` and ``gateways``: those in its private networks. ``is_on_host``: it uses the host's network.
+    ``ipv6_addresses``: those that it has, or would have by its engine's default.
     """
 
     addresses: tuple[str, ...]
@@ -217,6 +218,7 @@ class ClosedContainer:
     admitted: tuple[str, ...]
     ports: tuple[Port, ...]
     is_on_host: bool
+    ipv6_addresses: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -33,6 +33,7 @@ from gary.spec.model import (
     Service,
     Spec,
 )
+from gary.spec.sidecars import NAMESPACES, joining
 from gary.spec.templates import TEMPLATE
 from gary.spec.ties import sharing
 
@@ -45,7 +46,7 @@ KEPT: Final = (
     *("update", "update_parallelism", "rollback", "rollback_parallelism", "timeout_s", "share_data"),
     *("aliases", "endpoint_mode", "hostname", "domainname", "extra_hosts", "dns_search", "dns_options", "mac_address"),
     *("restart_mark", "start_clock", "is_unless_stopped", "is_heal_explicit", "colocate", "local_sites", "hostnames"),
-    *("is_done", "stopped", "is_only_scheduled"),
+    *("is_done", "stopped", "is_only_scheduled", "unnamed_in"),
     "docker_socket",  # It only lists the containers in the service's own networks.
 )
 """The fields of a service that stay as they are. ``_obstacle`` rules out the values that give access to the host."""
@@ -114,8 +115,10 @@ def isolate(spec: Spec, name: str, drill: Drill | None = None) -> Isolated:
 def _left_out_services(spec: Spec, mounts: OwnMounts) -> dict[str, str]:
     """Return the services that cannot be cut off, each with the reason."""
     reasons = {each.name: reason for each in spec.services if (reason := _obstacle(spec, each, mounts))}
-    for each in (each for each in spec.services if each.network_of in reasons):
-        reasons.setdefault(each.name, f"it uses the network of {each.network_of}, which is left out")
+    for each in spec.services:
+        for key, owner in each.shared_namespaces.items():
+            if owner in reasons:
+                reasons.setdefault(each.name, f"it uses the {NAMESPACES[key]} of {owner}, which is left out")
     return reasons
 
 
@@ -176,7 +179,7 @@ def _cut_off(service: Service, mounts: OwnMounts, left_out: Collection[str], cop
         log_driver="json-file",  # The engine's default may send the logs to another machine.
         log_options=(("max-size", "10m"),),
         security_opt=tuple(option for option in service.security_opt if option.startswith("no-new-privileges")),
-        # The engine turns IPv6 off in private networks, and the rules that isolate them are for IPv4.
+        # Its networks have no IPv6.
         sysctls=tuple(sysctl for sysctl in service.sysctls if "ipv6" not in sysctl[0]),
         # A failover may need this host. So the instance reserves nothing, and is killed first if memory runs out.
         resources=replace(service.resources, reserve_cpus=0.0, reserve_memory_bytes=0),
@@ -192,7 +195,7 @@ def _labels_of_gary(labels: tuple[tuple[str, str], ...]) -> tuple[tuple[str, str
 
 
 def _notes(spec: Spec, service: Service, mounts: OwnMounts) -> Iterator[str]:
-    if service.addresses:
+    if service.addresses or service.ipv6_addresses:
         yield f"{service.name} does not have its fixed address, because the original uses that subnet"
     if service.schedule:
         yield f"the scheduled job {service.name} does not run"
@@ -223,14 +226,20 @@ def _as_replica(spec: Spec, service: Service, drill: Drill, index: int, copy: in
     hostname = TEMPLATE.sub(lambda found: values.get(found[1], found[0]), service.hostname)
     names = (f"{service.name}.{index}", f"{drill.original}-{service.name}-{index}", hostname)
     aliases = {*service.aliases, *(Alias(name) for name in names if HOST_NAME.fullmatch(name))}
-    owner = spec.service(service.network_of)
+    if owner := spec.service(service.namespace_owner):
+        service = _as_sidecar_of(_replica_name(spec, owner.name, index if index <= owner.replicas else copy), service)
     return replace(
         service,
         name=_replica_name(spec, service.name, index),
         replicas=1,
         hostname=hostname,
         aliases=tuple(sorted(aliases, key=lambda alias: (alias.name, alias.network))),
-        network_of=_replica_name(spec, owner.name, index if index <= owner.replicas else copy) if owner else "",
+    )
+
+
+def _as_sidecar_of(owner: str, service: Service) -> Service:
+    return replace(
+        joining(service, f"service:{owner}"), network_mode=service.network_mode, network_of=service.network_of and owner
     )
 
 

@@ -64,6 +64,7 @@ from gary.core.replication.scrubs import Scrubs
 from gary.core.replication.store.history import before_jobs, is_former, kept_snapshots, replaced, surplus
 from gary.core.replication.transfers import Transfers
 from gary.model.identity import NodeId, Slot, service_of
+from gary.spec.stops import needed_by
 
 THIN_AGAIN_S = 10.0
 CHECK_AGAIN_S = 300.0
@@ -430,7 +431,7 @@ class Group:
             return MissingContent(error, is_failing=True, is_local=True)
         is_postponed = error or ReserveSpace in local.store.errors or state.data_moves.unanswered or unfinished(state)
         # A writer gets no container, and so no home, until the services that it needs are running.
-        needed = (name for s in state.services.values() for name in (s.network_of, *(d.service for d in s.depends_on)))
+        needed = (name for service in state.services.values() for name in needed_by(service))
         leads_to_home = state.data.has_data(slot) or service_of(slot) in needed
         is_first = local.store.contents is not None and leads_to_home and not has_home
         return None if is_first or is_postponed else MissingContent("preparing its replicated storage")

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, Final, Protocol
 
 from gary.model.host_faults import HostFault
-from gary.network.base import NetworkFailed, bridge
+from gary.network.base import NetworkFailed, bridge, network_at
 from gary.network.damage_watch import is_removal
 from gary.network.firewall.engine_rules import (
     NFTABLES_BACKEND,
@@ -30,7 +30,7 @@ from gary.network.firewall.engine_rules import (
     was_flushed,
 )
 from gary.network.firewall.firewall_watch import FirewallWatch
-from gary.network.kernel_events import IPV4_SETTINGS, LINKS, LOST, KernelEvents, subscribe
+from gary.network.kernel_events import IPV4_SETTINGS, IPV6_SETTINGS, LINKS, LOST, KernelEvents, subscribe
 from gary.network.system_tools import ip, run
 from gary.network.tunnel.wireguard import host_links
 from gary.runtime.errors import RuntimeFailure
@@ -42,6 +42,7 @@ SETTLE_S: Final = 1.5
 RETRY_S: Final = 5.0
 RECHECK_S: Final = 30.0
 _IP_FORWARD: Final = Path("/proc/sys/net/ipv4/ip_forward")
+_IPV6_FORWARDING: Final = Path("/proc/sys/net/ipv6/conf/all/forwarding")
 
 
 class Engine(Protocol):
@@ -68,7 +69,7 @@ class EngineWatch:
         self._tested: object = None
         """What the firewall had of Docker when the engine last had to create a network as a test."""
         self._test_error = ""
-        self._has_forwarded = False
+        self._has_forwarded = self._has_forwarded_ipv6 = False
         self._are_bridges_suspect = True
 
     async def run(self) -> None:
@@ -85,7 +86,9 @@ class EngineWatch:
             closing(FirewallWatch()) as firewall,
             closing(KernelEvents(subscribe(LINKS), link_changed)),
             closing(KernelEvents(subscribe(IPV4_SETTINGS), setting_changed)),
+            closing(KernelEvents(subscribe(IPV6_SETTINGS), lambda kind, body: self._restore_ipv6_forwarding())),
         ):
+            self._restore_ipv6_forwarding()
             is_intact = False
             while True:
                 firewall.note_legacy_table()
@@ -143,6 +146,14 @@ class EngineWatch:
                 _IP_FORWARD.write_text("1")
                 _log.warning("turned net.ipv4.ip_forward on again, because containers need it")
 
+    def _restore_ipv6_forwarding(self) -> None:
+        with suppress(OSError):  # The kernel has no IPv6.
+            if _IPV6_FORWARDING.read_text().strip() != "0":
+                self._has_forwarded_ipv6 = True
+            elif self._has_forwarded_ipv6 and _has_bridge_with_ipv6():
+                _IPV6_FORWARDING.write_text("1")
+                _log.warning("turned net.ipv6.conf.all.forwarding on again, because containers need it")
+
     async def _restore_rules(self, program: str) -> Rules:
         """Restore Docker's rules if they were flushed, and return all current rules."""
         if shutil.which(f"{program}-save") is None:
@@ -179,6 +190,11 @@ class EngineWatch:
 
 def _is_forwarding() -> bool:
     return _IP_FORWARD.read_text().strip() != "0"
+
+
+def _has_bridge_with_ipv6() -> bool:
+    addresses = map(str.split, Path("/proc/net/if_inet6").read_text(errors="replace").splitlines())
+    return any(network_at(fields[-1]) and not fields[0].startswith("fe80") for fields in addresses)
 
 
 async def _forwarding_error(chains: Sequence[Mapping[str, Any]], *, uses_nftables: bool) -> str:

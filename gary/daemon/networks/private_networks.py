@@ -153,14 +153,19 @@ class HostNetworks:
             self._fences.close()
 
     async def _with_defaults(self, networks: Sequence[PrivateNetwork]) -> tuple[PrivateNetwork, ...]:
-        """Give the engine's DNS servers to the containers without any. As in Docker, their own network queries them."""
-        if not (networks and self._dockerds and (servers := (await self._dockerds[0].settings()).dns)):
+        """Apply the engine's settings. Containers without DNS servers get its own, which their own network queries."""
+        if not (networks and self._dockerds):
             return tuple(networks)
+        settings = await self._dockerds[0].settings()
 
         def with_servers(client: Client) -> Client:
-            return client if client.resolvers else replace(client, resolvers=servers, may_have_ipv6=True)
+            return client if client.resolvers else replace(client, resolvers=settings.dns, may_have_ipv6=True)
 
-        return tuple(replace(each, clients=tuple(map(with_servers, each.clients))) for each in networks)
+        if settings.dns:
+            networks = [replace(each, clients=tuple(map(with_servers, each.clients))) for each in networks]
+        if settings.enables_ipv6:
+            networks = [replace(each, ipv6=each.ipv6 is not False) for each in networks]
+        return tuple(networks)
 
     def _fences_for(self, requests: Sequence[FenceRequest]) -> Fences:
         if self._network is None and any(isinstance(request, PrepareLease) for request in requests):
@@ -174,7 +179,7 @@ class HostNetworks:
     def _prepare_new_networks(self, wanted: Wanted) -> None:
         """Let the engines create networks while the router is set up. A first container waits for both."""
         in_use = {(each.id, each.addresses): each for each in wanted.networks if each.clients and each.subnets}
-        new = [network for key, network in in_use.items() if key not in self._in_use]
+        new = [network for key, network in in_use.items() if key not in self._in_use and not network.ipv6]
         self._in_use = set(in_use)
         for network in filter(self._is_range_free, new) if len(new) <= PREPARED_MAX else ():
             task = asyncio.create_task(self._prepare(network))
@@ -193,7 +198,7 @@ class HostNetworks:
         first = Attachment(network.id, network.addresses, subnet, address, "", self._network_mtu, network.is_internal)
         try:
             for runtime in self._preparers:
-                await runtime.prepare_network(first)
+                await runtime.prepare_network(replace(first, ipv6=network.ipv6))
         except RuntimeFailure as error:
             _log.debug("cannot create network %s yet; retrying when its container starts: %s", network.id, error)
 

@@ -26,6 +26,7 @@ from typing import Final, TypeVar, assert_never
 
 from gary.core.io.fence_requests import ActivateLease, CloseFence, FenceRequest, PrepareLease, RemoveFence
 from gary.daemon.replication.fence_renewals import Ruleset, new_lease, new_timer
+from gary.model.ipv6_addresses import PREFIX, ipv6_address
 from gary.network.base import NetworkFailed, Taken, network_at
 from gary.network.devices import mac_address, taken
 from gary.network.firewall.firewall_tables import generation
@@ -48,6 +49,7 @@ _TIMER: Final = """\
 table bridge {table} {{
     set timers {{ type mark; flags timeout; }}
     set addresses {{ type ipv4_addr; }}
+    set addresses6 {{ type ipv6_addr; }}
     set own_ports {{ type ifname; }}
     set other_ports {{ type ifname; }}
 }}
@@ -66,6 +68,7 @@ flush chain bridge {table} sent
 flush chain bridge {table} received
 table bridge {table} {{
     set addresses {{ type ipv4_addr; {addresses} }}
+    set addresses6 {{ type ipv6_addr; {addresses6} }}
     set own_ports {{ type ifname; {own_ports} }}
     set other_ports {{ type ifname; {other_ports} }}
     chain fenced {{ jump lease; drop; }}
@@ -73,17 +76,23 @@ table bridge {table} {{
         # The router resets local clients in the name of a replaced container. No container has such a port.
         iifname "r*" ether saddr & ff:ff:ff:ff:00:00 == {routers} tcp flags & (syn | rst) != 0 accept
         ip saddr @addresses iifname != @other_ports goto fenced
+        ip6 saddr @addresses6 iifname != @other_ports goto fenced
+        # Other containers on the bridge keep their IPv6.
+        ip6 saddr {prefix} accept
+        icmpv6 type {{ nd-neighbor-solicit, nd-neighbor-advert }} accept
         meta protocol ip6 iifname @own_ports goto fenced
     }}
     chain received {{
         oifname "r*" ether daddr & ff:ff:ff:ff:00:00 == {routers} meta l4proto tcp accept
         ip daddr @addresses oifname != @other_ports goto fenced
+        ip6 daddr @addresses6 oifname != @other_ports goto fenced
     }}
 }}
 """
 """Everything but the timers and the rule in ``lease``. Without those, the fence is closed."""
 _CLEARING: Final = """\
 flush set bridge {table} addresses
+flush set bridge {table} addresses6
 flush set bridge {table} own_ports
 flush set bridge {table} other_ports
 """
@@ -301,15 +310,18 @@ async def _devices() -> _Devices:
 
 
 def _filter(table: str, addresses: Sequence[IPv4Address], devices: _Devices) -> str:
-    """Return the rules that make the traffic of ``addresses``, and all IPv6 on their bridges, depend on the lease.
+    """Return the rules that make the traffic of ``addresses`` in both IP versions depend on the lease.
 
-    They name the ports to leave out, because the engine adds a container's port only after the first lease.
+    So does all IPv6 on their bridges that is not from an address which Gary has given out.
+    The rules name the ports to leave out, because the engine adds a container's port only after the first lease.
     """
     own, ports = _networks_of(addresses, devices.routes), devices.ports
     return _FILTER.format(
         table=table,
         routers=mac_address(0),
         addresses=_elements(str(address) for address in addresses),
+        addresses6=_elements(ipv6_address(str(address)) for address in addresses),
+        prefix=PREFIX,
         own_ports=_elements(port for port, network in ports.items() if network in own),
         other_ports=_elements(port for port, network in ports.items() if not network),
     )

@@ -16,6 +16,7 @@ class VersionReply(TypedDict):
     cluster: str
     engine_socket: NotRequired[str]
     is_key_socket: NotRequired[bool]
+    network_range: NotRequired[str]
 
 
 class MeasuredMemory(TypedDict):

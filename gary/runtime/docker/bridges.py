@@ -25,7 +25,7 @@ class Bridges:
         self._dockerd = dockerd
         self._request = partial(connection.query, limit_s=START_S_MAX)
         self._lock = asyncio.Lock()
-        self._lookups: SharedLookups[str] = SharedLookups()
+        self._lookups: SharedLookups[Collection[str]] = SharedLookups()
         self._pending_requests: list[StartRequest] = []
 
     @contextmanager
@@ -37,23 +37,28 @@ class Bridges:
         finally:
             self._pending_requests.remove(request)
 
-    async def ensure(self, attachment: Attachment) -> None:
-        """Create the network, or replace one that has other settings. Concurrent callers share the requests."""
-        settings = attachment.network, attachment.addresses, attachment.is_internal
-        await self._lookups.get(settings, partial(self._find_or_create, attachment))
+    async def ensure(self, attachment: Attachment) -> Attachment:
+        """Create the network, or replace one that has other settings. Concurrent callers share the requests.
 
-    async def _find_or_create(self, attachment: Attachment) -> str:
-        """Return the name of the network."""
+        Return ``attachment`` with its IPv6 address, if it has one in that network.
+        """
+        key = attachment.network, attachment.addresses, attachment.is_internal, attachment.ipv6, attachment.ipv6_subnet
+        subnets = await self._lookups.get(key, partial(self._find_or_create, attachment))
+        return networks.with_ipv6_address(attachment, subnets)
+
+    async def _find_or_create(self, attachment: Attachment) -> Collection[str]:
+        """Return the subnets of the network."""
         async with self._lock:
             name = bridge(attachment.network)
             present = await self._request("GET", "networks", params={"filters": {"name": [f"^{name}$"]}})
-            if any(networks.matches_attachment(network, attachment) for network in present):
-                return name
+            for network in present:
+                if networks.matches_attachment(network, attachment):
+                    return networks.subnets_of(network)
             for network in present:  # The settings have changed. Deleting fails while the network is in use.
                 await self._request("DELETE", f"networks/{network['Id']}")
-            settings = await self._dockerd.settings()
-            await self._request("POST", "networks/create", data=networks.creation(attachment, settings))
-            return name
+            body = networks.creation(attachment, await self._dockerd.settings())
+            await self._request("POST", "networks/create", data=body)
+            return networks.subnets_of(body)
 
     async def connect(self, container_id: str, further: Sequence[Attachment]) -> None:
         """Connect a container to its additional networks. Before API 1.44, it can be created with only one.
@@ -64,9 +69,9 @@ class Bridges:
             return
         present = networks.joined(await self._request("GET", f"containers/{container_id}/json"))
         for attachment in further:
-            await self.ensure(attachment)
+            settings = networks.endpoint(await self.ensure(attachment))
             if bridge(attachment.network) not in present:
-                endpoint = {"Container": container_id, "EndpointConfig": networks.endpoint(attachment)}
+                endpoint = {"Container": container_id, "EndpointConfig": settings}
                 await self._request("POST", f"networks/{bridge(attachment.network)}/connect", data=endpoint)
 
     async def rejoin(self, container_id: str, request: StartRequest) -> None:
@@ -77,7 +82,7 @@ class Bridges:
         """Connect a container to each of its networks that it lacks, and create those that were removed."""
         found = await self._request("GET", f"containers/{container_id}/json")
         for attachment in attachments:
-            await self.ensure(attachment)
+            settings = networks.endpoint(await self.ensure(attachment))
             name = bridge(attachment.network)
             former = (found["NetworkSettings"]["Networks"] or {}).get(name)
             # A failed attempt leaves a running container with an entry that has no address.
@@ -87,7 +92,6 @@ class Bridges:
                 await self._request(
                     "POST", f"networks/{name}/disconnect", data={"Container": container_id, "Force": True}
                 )
-            settings = networks.endpoint(attachment)
             if mac_address and attachment is attachments[0]:
                 settings["MacAddress"] = mac_address
             await self._request(

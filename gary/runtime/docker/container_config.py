@@ -599,7 +599,7 @@ def inspected(body: Mapping[str, Any], known: Mapping[str, Detail] | None = None
         inferred_health=inferred,
         exposed=tuple(sorted(map(str, body["Config"].get("ExposedPorts") or ()))),
         hostname=str(body["Config"].get("Hostname") or ""),
-        network_owner=str((body.get("HostConfig") or {}).get("NetworkMode") or "").partition("container:")[2],
+        network_owner=_namespace_owner(body.get("HostConfig") or {}),
         command=command_of(body),
         has_writable_mounts=any(mount.get("RW") for mount in body.get("Mounts") or ()),
     )
@@ -676,3 +676,8 @@ def seconds_of(text: object) -> float:
     if not isinstance(text, str) or not text or text.startswith("0001-"):
         return 0.0
     return datetime.fromisoformat(text).timestamp()
+
+
+def _namespace_owner(host_config: Mapping[str, Any]) -> str:
+    modes = (str(host_config.get(key) or "") for key in ("NetworkMode", "PidMode", "IpcMode"))
+    return max(mode.partition("container:")[2] for mode in modes)

@@ -108,9 +108,9 @@ class Creation:
             # Not on Podman: it creates the bridge only with the first container, and assigns the router's address to
             # containers.
             for attachment in () if self._connection.is_podman else request.attachments[:1]:
-                await self._bridges.ensure(attachment)
+                addressed = await self._bridges.ensure(attachment)
                 domains = list((await self._dockerd.settings()).dns_search) or await asyncio.to_thread(search_domains)
-                networks.attach(body, attachment, domains)
+                networks.attach(body, addressed, domains)
                 networks.add_fallback_dns(body, request.attachments, version)
                 networks.set_hostname(body, request.name)
             if service.mac_address:

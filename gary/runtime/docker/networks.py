@@ -4,14 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
+from dataclasses import replace
 from ipaddress import IPv4Address
 from typing import Any, Final
 
+from gary.model.ipv6_addresses import ipv6_address, ipv6_subnet
 from gary.network.base import bridge, default_host_name, gateway_of, network_at, router_of
 from gary.runtime.base import Attachment
 from gary.runtime.linux.dockerd_settings import DockerdSettings
 
 LABEL_NETWORK: Final = "gary.network"
+_LABEL_IPV6: Final = "gary.ipv6"
+"""The IPv6 subnet of a network whose file asks for IPv6."""
 _NO_CONTAINER: Final = "gary.invalid"
 _ENDPOINT_MAC_API: Final = (1, 44)
 _DOCKER_26_API: Final = (1, 45)
@@ -28,18 +32,40 @@ def creation(attachment: Attachment, settings: DockerdSettings) -> dict[str, Any
         "Gateway": gateway_of(attachment.subnet),
         "AuxiliaryAddresses": {"router": router_of(attachment.subnet)},
     }
+    has_ipv6 = settings.enables_ipv6 if attachment.ipv6 is None else attachment.ipv6
     return {
         "Name": bridge(attachment.network),
         "Driver": "bridge",
         "CheckDuplicate": True,
         "Internal": attachment.is_internal,
-        "IPAM": {"Config": [addresses]},
-        "Labels": {LABEL_NETWORK: attachment.network},
+        "EnableIPv6": has_ipv6,
+        "IPAM": {"Config": [addresses, _ipv6_pool(attachment)] if has_ipv6 else [addresses]},
+        "Labels": {LABEL_NETWORK: attachment.network} | _ipv6_label(attachment),
         "Options": {
             "com.docker.network.bridge.name": bridge(attachment.network),
             "com.docker.network.driver.mtu": str(settings.limited_mtu(attachment.mtu)),
         },
     }
+
+
+def _ipv6_pool(attachment: Attachment) -> dict[str, str]:
+    if attachment.ipv6_subnet:
+        return {"Subnet": attachment.ipv6_subnet}
+    return {"Subnet": ipv6_subnet(attachment.addresses), "Gateway": ipv6_address(gateway_of(attachment.subnet))}
+
+
+def _ipv6_label(attachment: Attachment) -> dict[str, str]:
+    return {_LABEL_IPV6: _ipv6_pool(attachment)["Subnet"]} if attachment.ipv6 else {}
+
+
+def subnets_of(network: Mapping[str, Any]) -> AbstractSet[str]:
+    return {entry.get("Subnet") for entry in (network.get("IPAM") or {}).get("Config") or ()}
+
+
+def with_ipv6_address(attachment: Attachment, subnets: Collection[str]) -> Attachment:
+    """``subnets``: those of the engine's network, which may be older than the engine's default for IPv6."""
+    is_derived = ipv6_subnet(attachment.addresses) in subnets
+    return replace(attachment, ipv6_address=ipv6_address(attachment.address)) if is_derived else attachment
 
 
 def endpoint(attachment: Attachment) -> dict[str, Any]:
@@ -49,7 +75,8 @@ def endpoint(attachment: Attachment) -> dict[str, Any]:
     reserved name, the name becomes the alias of a link to a nonexistent container. Docker forwards such queries.
     """
     links = [f"{_NO_CONTAINER}:{name}" for name in attachment.reserved_names]
-    return {"IPAMConfig": {"IPv4Address": attachment.address}} | ({"Links": links} if links else {})
+    ipv6 = {"IPv6Address": attachment.ipv6_address} if attachment.ipv6_address else {}
+    return {"IPAMConfig": {"IPv4Address": attachment.address} | ipv6} | ({"Links": links} if links else {})
 
 
 def joined(container: Mapping[str, Any]) -> Collection[str]:
@@ -111,9 +138,9 @@ def set_mac_address(body: dict[str, Any], address: str, api_version: tuple[int, 
 
 
 def matches_attachment(present: Mapping[str, Any], attachment: Attachment) -> bool:
-    """Whether an existing Docker network has the IP range and the ``internal`` setting that the attachment requires."""
-    configured = (present.get("IPAM") or {}).get("Config") or ()
-    has_addresses = any(entry.get("Subnet") == attachment.addresses for entry in configured)
+    """Whether an existing Docker network has the IP ranges and the ``internal`` setting that the attachment needs."""
+    has_ipv6_subnet = (present.get("Labels") or {}).get(_LABEL_IPV6) == _ipv6_label(attachment).get(_LABEL_IPV6)
+    has_addresses = attachment.addresses in subnets_of(present) and has_ipv6_subnet
     return has_addresses and bool(present.get("Internal")) == attachment.is_internal
 
 

@@ -48,7 +48,7 @@ from gary.runtime.errors import (
     VolumeKept,
 )
 from gary.runtime.linux.dockerd_settings import LocalDockerd
-from gary.runtime.linux.host import is_in_container, listening_ports
+from gary.runtime.linux.host import has_ipv6, is_in_container, listening_ports
 from gary.spec import Pin
 from gary.transfer.base import Image, RegistryCredentials
 
@@ -160,6 +160,7 @@ class DockerRuntime:
         limits = {
             NetworkLimit.PORTS_ON_ONE_ADDRESS: settings.restricts_ports,
             NetworkLimit.SEPARATED_CONTAINERS: settings.separates_containers,
+            NetworkLimit.NO_IPV6: not has_ipv6(),
         }
         return tuple(limit for limit, applies in limits.items() if applies)
 

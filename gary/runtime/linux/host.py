@@ -12,6 +12,11 @@ _LISTENING = "0A"
 _TABLES = ("tcp", "tcp6")
 
 
+def has_ipv6() -> bool:
+    """False after a boot with ``ipv6.disable=1``. The engine overrides the sysctl ``disable_ipv6`` for its networks."""
+    return Path("/proc/sys/net/ipv6").exists()
+
+
 def listening_ports(sockets: AbstractSet[str] | None = None) -> frozenset[int]:
     """Return the listening TCP ports of this network namespace. Empty if ``/proc`` does not list them."""
     ports: set[int] = set()

@@ -8,6 +8,7 @@ from typing import Any
 
 from gary.spec import external, limits
 from gary.spec.drills import Drill
+from gary.spec.ipv6 import parse_ipv6_subnet
 from gary.spec.model import (
     Network,
     NewDirectory,
@@ -68,7 +69,15 @@ def read_service(name: str, value: object, path: str, take: Take = Record.__call
 _NETWORK = instance_of(
     Network,
     Record(
-        {"name": NAME, "internal": flag, "external_name": NAME, "key": WORD, "subnet": parsed(parse_subnet)},
+        {
+            "name": NAME,
+            "internal": flag,
+            "external_name": NAME,
+            "key": WORD,
+            "subnet": parsed(parse_subnet),
+            "ipv6": flag,
+            "ipv6_subnet": parsed(parse_ipv6_subnet),
+        },
         required=("name",),
     ),
 )

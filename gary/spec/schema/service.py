@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from dataclasses import replace
-from ipaddress import IPv4Address
+from ipaddress import IPv4Address, IPv6Address
 from typing import Final
 
 from gary.model.image_pins import Origin, Pin, Variant
@@ -365,5 +365,7 @@ SERVICE = Record(
         "hostnames": pairs(_REPLICA_INDEX, _HOSTNAME),
         "is_done": flag,
         "is_only_scheduled": flag,
+        "ipv6_addresses": pairs(NAME, parsed(IPv6Address)),
+        "unnamed_in": set_of(NAME),
     }
 )

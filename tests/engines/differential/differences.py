@@ -288,8 +288,9 @@ NETWORKS = (
     ),
     Row(
         "IPv6",
-        "Containers have only IPv4 addresses, and `enable_ipv6: true` is refused. Published ports accept IPv6 clients.",
-        "Gary allocates only IPv4 subnets to hosts.",
+        "[`enable_ipv6`](operating/networks.md#use-ipv6) covers the internet and `mode: host` ports. Services reach "
+        "each other over IPv4. An `ipv6_address` ties its network to one host.",
+        "Gary routes only IPv4 between hosts.",
     ),
     Row(
         "`DOCKER-USER`",

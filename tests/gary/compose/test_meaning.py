@@ -413,6 +413,7 @@ def test_the_spec_has_only_networks_that_are_used_and_have_settings() -> None:
         Network("back", internal=True),
         Network("front", external_name="shop-front"),
         Network("old", external_name="older"),
+        Network("plain", ipv6=False),
         Network("proxy", external_name="proxy"),
     )
 

@@ -35,12 +35,6 @@ def test_links_in_both_directions_are_a_cycle():
         parse("links: [db]", db="links: [web]")
 
 
-@pytest.mark.parametrize("network", ["enable_ipv6: true", "driver_opts: {com.docker.network.enable_ipv6: 'true'}"])
-def test_a_network_with_ipv6_is_refused(network):
-    with pytest.raises(ComposeErrors, match="still accept IPv6 clients"):
-        parse(network=network)
-
-
 @pytest.mark.parametrize(
     ("web", "message"),
     [
@@ -77,3 +71,14 @@ def test_the_gateway_is_the_one_that_the_file_names():
     parse("dns: 172.20.0.1", network)
     with pytest.raises(ComposeErrors, match="gateway"):
         parse("dns: 172.20.0.254", network)
+
+
+@pytest.mark.parametrize("mode", ["service:db", "container:store"])
+def test_a_service_can_join_the_processes_and_the_ipc_namespace_of_another(mode):
+    web = parse(f"pid: '{mode}', ipc: '{mode}'", db="ipc: shareable, container_name: store")
+    assert (web.shared_namespaces, web.network_mode) == ({"pid": "db", "ipc": "db"}, "bridge")
+
+
+def test_a_private_ipc_namespace_cannot_be_joined():
+    with pytest.raises(ComposeErrors, match="Set 'ipc: shareable' on db"):
+        parse("ipc: 'service:db'")

@@ -20,6 +20,7 @@ import pytest
 from gary.core.io.fence_requests import ActivateLease, CloseFence, PrepareLease, RemoveFence
 from gary.core.io.io_requests import ApplyNetwork
 from gary.daemon.replication.fence import Fences
+from gary.model.ipv6_addresses import ipv6_address
 from gary.network.base import NetworkSettings, Wanted, bridge
 from gary.network.firewall.firewall_watch import FirewallWatch
 from gary.network.testing import SHOP, container, network
@@ -92,6 +93,13 @@ def link_local(stack: contextlib.ExitStack, client: Place, server: Place) -> Con
         return accepted(stack, listening, client.connect("fe80::2%eth0", 86))
 
 
+def over_ipv6(stack: contextlib.ExitStack, client: Place, server: Place) -> Connection:
+    for place in (client, server):
+        place.ip(f"address replace {ipv6_address(place.address)}/96 dev eth0 nodad")
+    with server.inside(lambda: socket.create_server(("::", 87), family=socket.AF_INET6)) as listening:
+        return accepted(stack, listening, client.connect(ipv6_address(server.address), 87))
+
+
 def renew(agent: Agent, timeout_s: float, fence: str = "shop/db", address: str = NEAR) -> float:
     """Prepare and activate a lease. Return the time by which it has ended."""
     number = next(_numbers)
@@ -118,6 +126,7 @@ def every_path(stack: contextlib.ExitStack, place: Site, neighbour: Container) -
         "same bridge": connected(stack, neighbour, near),
         "same bridge, UDP": paired(stack, neighbour, near),
         "same bridge, link-local": link_local(stack, neighbour, near),
+        "same bridge, IPv6": over_ipv6(stack, neighbour, near),
         "virtual IP": connected(stack, neighbour, near, TO_NEAR, 80),
         "from another host": connected(stack, place.far, near),
         "to another host": connected(stack, near, place.far),
@@ -136,6 +145,7 @@ def test_renewals_keep_every_path_open_and_the_timeout_silences_them(bridge_filt
         place.publish(*WEB)
         neighbour = run_container(place.entry, NEIGHBOUR)
         paths, control = every_path(stack, place, neighbour), {"control": connected(stack, place.far, neighbour)}
+        control["IPv6"] = over_ipv6(stack, run_container(place.entry, container(SHOP, 1, 2)), neighbour)
         end = first_end = renew(place.entry.agent, timeout_s)
         while time.monotonic() < first_end + SILENCE_S:
             end = renew(place.entry.agent, timeout_s)

@@ -169,6 +169,8 @@ EVERY_FIELD = replace(
     is_heal_explicit=True,
     is_at_most_once=True,
     is_only_scheduled=True,
+    unnamed_in=("back",),
+    ipv6_addresses=(("back", "fd00::2"),),
     colocate=False,
     local_sites=("web",),
     data_defaults=DataDefaults(Replicate(), Partition.HOLD),
@@ -397,6 +399,6 @@ def test_the_fingerprint_ignores_exactly_the_fields_that_do_not_affect_a_contain
     for field in ("mode", "replicas", "constraints", "replicas_per_node_max", "update_parallelism", "partition"):
         assert field in NOT_IN_CONTAINER
     for field in sorted(Service.__dataclass_fields__.keys() - {"unread"}):
-        changed = replace(plain, **{field: getattr(EVERYTHING, field)})
+        changed = replace(plain, **{field: getattr(EVERY_FIELD if field == "ipv6_addresses" else EVERYTHING, field)})
         expected = field in NOT_IN_CONTAINER or field == "name"
         assert (fingerprint(changed) == fingerprint(plain)) is expected, field

@@ -112,3 +112,17 @@ def test_a_restart_starts_the_sidecar_once_even_if_its_owner_is_slow_to_stop() -
         cluster.answer(host, "restart", {"app": "shop"})
         cluster.run(15.0)
     assert started == ["vpn", "app"] * 4
+
+
+@seeds
+def test_a_sidecar_that_joins_only_the_processes_has_its_own_address_and_follows_its_owner(seed: int) -> None:
+    app = Service("app", image="app", replicas=2, pid_mode="service:vpn")
+    cluster = settled(cluster_of(3, seed, has_private_networks=True), Spec("shop", (app, VPN)))
+    assert pairs(cluster) == 2
+    settled(cluster, Spec("shop", (app, replace(VPN, image="vpn:2"))))
+    assert cluster.run_until(lambda: pairs(cluster) == 2, 20.0)
+    cluster.kill(host_of(cluster, "vpn/1"))
+    assert cluster.run_until(lambda: pairs(cluster) == 2, 30.0)
+    by_slot = {each.labels.slot: each for each in host_of(cluster, "vpn/1").engine.present(cluster.clock.now)}
+    assert by_slot["app/1"].network_owner == by_slot["vpn/1"].id
+    assert "-" in by_slot["app/1"].labels.wiring

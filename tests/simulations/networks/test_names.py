@@ -138,6 +138,17 @@ def test_an_applications_own_service_takes_precedence_even_without_replicas(netw
 
 
 @pytest.mark.long
+def test_a_service_can_leave_its_name_out_of_a_network() -> None:
+    cluster, containers = networked()
+    settled(cluster, BLOG)
+    db = service("db", "proxy", "wiki", unnamed_in=("proxy", "wiki"), aliases=(Alias("docs-store"),))
+    settled(cluster, shared("docs", db, service("app", "wiki")))
+    settled(cluster, shared("edge", service("gate", "proxy")))
+    assert [containers.reached("edge-gate-1", name) for name in ("db", "docs_db")] == [{"blog-db-1"}, {"docs-db-1"}]
+    assert [containers.reached("docs-app-1", name) for name in ("db", "docs-store")] == [set(), {"docs-db-1"}]
+
+
+@pytest.mark.long
 def test_a_service_name_does_not_resolve_to_another_application_from_outside_the_services_networks() -> None:
     cluster, containers = networked()
     settled(cluster, BLOG)

@@ -35,6 +35,7 @@ FIELD_ROLES: Final[Mapping[type, Mapping[str, Role]]] = {
         mode replicas constraints spread replicas_per_node_max update update_parallelism rollback rollback_parallelism
         is_job schedule timezone timeout_s is_at_most_once is_done stopped restart_mark start_clock is_unless_stopped
         is_heal_explicit colocate local_sites data_defaults hostnames is_isolated is_only_scheduled
+        ipv6_addresses unnamed_in
         network_mode network_of networks aliases links addresses endpoint_mode ports expose ingress entries hostname
         domainname extra_hosts dns dns_search dns_options mac_address routing_labels
         partition replicate group share_data same_everywhere include_data exclude_data is_confined approved_volumes""",
@@ -47,7 +48,7 @@ FIELD_ROLES: Final[Mapping[type, Mapping[str, Role]]] = {
         admin="external_name",
     ),
     model.Hook: _roles("command user working_dir environment", admin="privileged"),
-    model.Network: _roles("name internal external_name key subnet"),
+    model.Network: _roles("name internal external_name key subnet ipv6 ipv6_subnet"),
     model.NewDirectory: _roles("path may_create nodes"),
     model.Port: _roles("container protocol host host_ip host_range"),
     model.Stopped: _roles("mode replicas"),

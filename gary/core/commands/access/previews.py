@@ -73,7 +73,8 @@ def restricted(spec: Spec, limits: PreviewLimits) -> Spec:
 
 
 def _reach(spec: Spec, limits: PreviewLimits) -> Iterator[tuple[str, object]]:
-    yield from ((f"a preview cannot choose the subnet {each.subnet}", "") for each in spec.networks if each.subnet)
+    subnets = (subnet for each in spec.networks for subnet in (each.subnet, each.ipv6_subnet) if subnet)
+    yield from ((f"a preview cannot choose the subnet {subnet}", "") for subnet in subnets)
     for service in spec.services:
         for excess, value in excesses(as_started(service), limits):
             yield f"a preview cannot {excess} (service {service.name})", value

@@ -108,6 +108,7 @@ def with_overrides(service: Service, command: Command) -> Service:
     """Return ``service`` with the command's settings, which work as in ``docker compose run``."""
     given = command.arguments
     plain = plain_service(replace(service, tty=command.has_flag("tty"), stdin_open=command.has_flag("stdin")))
+    plain.pop("ipv6_addresses", None)  # The service's own container has them.
     if given.get("entrypoint") is not None:
         plain.pop("command", None)
     plain |= {key: given[key] for key in ("entrypoint", "command", "user", "working_dir") if given.get(key) is not None}

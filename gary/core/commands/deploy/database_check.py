@@ -97,17 +97,17 @@ def _has_container(state: State, slot: Slot) -> bool:
 
 
 def _is_changed(state: State, after: State, promise: Promise, new: Service) -> bool:
-    """A container is also replaced with the settings of its networks, and with the one whose network it has joined."""
+    """A container is also replaced with the settings of its networks, and with the one whose namespaces it joins."""
     kept = fingerprint(state.services[new.name]), state.versions.fingerprints.get((promise.generation, new.name))
-    owner, next_owner = state.services.get(new.network_of), after.services.get(new.network_of)
+    owner, next_owner = state.services.get(new.namespace_owner), after.services.get(new.namespace_owner)
     if owner and next_owner and fingerprint(owner) != fingerprint(next_owner):
         return True
-    used = next_owner or new
+    used = next_owner if next_owner and new.network_of else new
     return fingerprint(new) not in kept or _networks(state.spec, used) != _networks(after.spec, used)
 
 
 def _networks(spec: Spec | None, service: Service) -> list[Network]:
-    declared = {each.name: replace(each, key="") for each in (spec.networks if spec else ())}
+    declared = {each.name: replace(each, key="", ipv6=each.ipv6 or None) for each in (spec.networks if spec else ())}
     return [declared.get(name, Network(name)) for name in networks_of(service)]
 
 

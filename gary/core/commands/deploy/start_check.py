@@ -44,6 +44,8 @@ async def check_start(here: CommandedNode, state: State, spec: Spec, *, must_fit
         before = state.services.get(service.name) or Service("", network_mode="none")
         _refuse_any(spec, _ports_of_agents(here, state, hosts, before, service))
         _refuse_any(spec, _engine_settings(hosts, before, service))
+        if _has_ipv6(spec, service) and not _has_ipv6(state.spec, before):
+            _refuse_any(spec, _lack_of_ipv6(hosts, service))
     if not must_fit or not hosts or None in known.values():
         return
     changed = [each for each in running if _needs_more(state.services.get(each.name), each)]
@@ -102,6 +104,19 @@ def _engine_settings(hosts: Mapping[NodeId, Profile], before: Service, service: 
         yield (
             f"{service.name} could not reach Gary's DNS server on {names}, where Docker separates all containers",
             f"remove enable_icc {_IN_DAEMON_JSON}, and restart Docker",
+        )
+
+
+def _has_ipv6(spec: Spec | None, service: Service) -> bool:
+    return spec is not None and any(each.ipv6 and each.name in networks_of(service) for each in spec.networks)
+
+
+def _lack_of_ipv6(hosts: Mapping[NodeId, Profile], service: Service) -> Iterator[_Refusal]:
+    lacking = (each for each in hosts.values() if NetworkLimit.NO_IPV6 in each.room.abilities.network_limits)
+    if names := sorted(each.name for each in lacking if is_suitable(service, each.room, is_running_there=True)):
+        yield (
+            f"{service.name} is in a network with enable_ipv6, but the kernel has no IPv6 on {listed(names)}",
+            "remove enable_ipv6, keep the service away with a placement constraint, or boot without ipv6.disable=1",
         )
 
 

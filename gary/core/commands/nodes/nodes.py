@@ -29,6 +29,8 @@ async def version(here: CommandedNode, command: Command) -> VersionReply:
     }
     if not command.asker and (engine := here.engines.main_engine()) and engine.socket:
         reply["engine_socket"] = engine.socket
+    if not command.asker and here.settings.tunnel_port:
+        reply["network_range"] = str(here.settings.network_range)
     return reply
 
 

@@ -118,12 +118,14 @@ class KeptContainers:
         return stated if container is None else replace(stated, old_run=run_mark(container))
 
     def with_owner(self, state: State, stated: Promise, container: Container) -> Promise:
-        """Restart a sidecar that is in the network of an earlier run of its owner. Otherwise it would be replaced."""
+        """Restart a sidecar that is in a namespace of an earlier run of its owner. Otherwise it would be replaced."""
         service = state.versions.promised(stated)
         if service is None or not container.network_owner:
             return stated
         attached = network_attachments(self._id, self._node, state, stated.slot, service)
         if attached.owner is None or attached.owner.id != container.network_owner or not attached.outdates(container):
+            return stated
+        if not attached.has_networks_of(container):
             return stated
         return replace(stated, old_run=run_mark(container), wiring=attached.label)
 

@@ -161,5 +161,5 @@ class StopOrder:
 def _needs(service: Service) -> Iterable[str]:
     return [
         *(dependency.service for dependency in service.depends_on),
-        *([service.network_of] if service.network_of else []),
+        *([service.namespace_owner] if service.namespace_owner else []),
     ]

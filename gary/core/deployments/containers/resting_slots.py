@@ -116,5 +116,5 @@ class RestingSlots:
             is_updated = status is None or status.stage is UpdateStage.OVER
             if own.state is PromiseState.FAILING or own.reason or not is_updated:
                 return False
-        is_tied = service.network_of or service.name in state.network_owners or service.name in state.data.sharing
+        is_tied = service.shared_namespaces or service.name in (*state.network_owners, *state.data.sharing)
         return not (is_tied or group_with(state, slot) or is_job(state.spec, service))

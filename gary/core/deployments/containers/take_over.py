@@ -40,6 +40,7 @@ from gary.model.identity import DeploymentId, NodeId, Slot
 from gary.runtime.base import VolumeLabels
 from gary.runtime.other_containers import EngineSurvey, OtherContainer
 from gary.spec import Service, Spec
+from gary.spec.stops import needed_by
 
 RETRY_S: Final = 5.0
 _ANONYMOUS_NAME_LENGTH: Final = 64
@@ -52,7 +53,7 @@ def stop_order(containers: Sequence[OtherContainer], services: Mapping[str, Serv
         needed, new = set[str](), {container.service for container in left}
         while new:  # A dependency counts also if the service between the two has already stopped.
             users = [services[name] for name in new if name in services]
-            new = {name for each in users for name in (each.network_of, *(d.service for d in each.depends_on))} - needed
+            new = {name for each in users for name in needed_by(each)} - needed
             needed |= new
         steps.append([container for container in left if container.service not in needed] or left)
         left = [container for container in left if container not in steps[-1]]
@@ -69,10 +70,9 @@ def anonymous_volumes(container: OtherContainer) -> dict[str, str]:
 
 
 def fixed_subnets(spec: Spec | None) -> dict[str, str]:
-    """Return the subnets that the file has chosen, by network. Compose's networks have the same ones."""
-    return {
-        each.name: each.subnet for each in (spec.networks if spec else ()) if each.subnet and not each.external_name
-    }
+    """Return the subnets that the file has chosen, each with its network. Compose's networks have the same ones."""
+    own = (each for each in (spec.networks if spec else ()) if not each.external_name)
+    return {subnet: each.name for each in own for subnet in (each.subnet, each.ipv6_subnet) if subnet}
 
 
 def unclaimed_slots(state: State, view: ClusterView, record: TakeOver) -> list[Slot]:
@@ -141,9 +141,10 @@ class TakeOverSteps:
             return True
         if promise is None or not state.versions.is_current(promise) or slot not in self._store.durable_promises:
             return False
-        has_fixed_subnet = not fixed_subnets(state.spec).keys().isdisjoint(networks_of(service))
+        has_fixed_subnet = any(name in networks_of(service) for name in fixed_subnets(state.spec).values())
         needs_subnet = has_fixed_subnet and not self._is_compose_gone
-        return bool(service.network_of) or needs_subnet or promised_container(state, containers, promise) is not None
+        is_waiting = bool(service.namespace_owner) or needs_subnet
+        return is_waiting or promised_container(state, containers, promise) is not None
 
     def _adopt(self, record: TakeOver, survey: EngineSurvey) -> None:
         state = self._store.state
@@ -163,7 +164,7 @@ class TakeOverSteps:
         state = self._store.state  # A removed deployment has no services, so it stops no more containers.
         left = [each for each in survey.containers if each.is_of(state.name, state.services) and each.may_run]
         if not left:
-            self._ask(RemoveNetworks(state.name, tuple(fixed_subnets(state.spec).values())), self._on_compose_gone)
+            self._ask(RemoveNetworks(state.name, tuple(fixed_subnets(state.spec))), self._on_compose_gone)
             return
         if returned := sorted(self._stopped.intersection(each.name for each in left)):
             self._stopped.clear()

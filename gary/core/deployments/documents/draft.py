@@ -367,7 +367,7 @@ class Draft:
         routing = None if endpoint.routing is None else encode_routing(endpoint.routing)
         fields = [endpoint.service, list(endpoint.aliases), endpoint.is_healthy, endpoint.has_virtual, self._breaks]
         fields += [endpoint.application, endpoint.host_name, endpoint.boot_epoch]
-        fields += [endpoint.is_proxy, routing, endpoint.is_preview]
+        fields += [endpoint.is_proxy, routing, endpoint.is_preview, *[True] * endpoint.is_unnamed]
         self._writes[GUESTS, f"{endpoint.node}/{endpoint.slot}"] = pack(fields)
 
     def disconnect(self, slot: Slot) -> None:

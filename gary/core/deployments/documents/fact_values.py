@@ -322,7 +322,7 @@ def read_shared_endpoints(key: str, raw: bytes) -> tuple[SharedEndpoint, ...]:
     if raw == DELETED_ENDPOINT:
         return ()
     service, aliases, is_healthy, has_virtual, _breaks, application, host_name, boot_epoch, *more = unpack(raw)
-    is_proxy, routing, is_preview, *_ = more
+    is_proxy, routing, is_preview, *later = more
     if application != "" and not NAME.fullmatch(application):
         raise ValueError("invalid application name")
     endpoint = SharedEndpoint(
@@ -338,6 +338,7 @@ def read_shared_endpoints(key: str, raw: bytes) -> tuple[SharedEndpoint, ...]:
         is_proxy=is_proxy is True,
         routing=decode_routing(routing),
         is_preview=is_preview is True,
+        is_unnamed=later[:1] == [True],
     )
     return (endpoint,)
 

@@ -485,8 +485,8 @@ class State(Derivable):
 
     @cached_property
     def network_owners(self) -> frozenset[str]:
-        """The names of the services whose network namespace another service uses (``network_mode: service:NAME``)."""
-        return frozenset(service.network_of for service in self.services.values() if service.network_of)
+        """The names of the services that have a sidecar, which joins their network or another namespace."""
+        return frozenset(service.namespace_owner for service in self.services.values()) - {""}
 
     def wants(self, slot: Slot) -> bool:
         """Whether the current spec requires ``slot``. For a global service this is true for any node."""

@@ -69,7 +69,7 @@ def place_of(
         is_of_runs = overlaps([claim.name], state.data.locations.names(of_runs))
         if claim.node and not state.data.locations.is_written(claim.name) and not is_of_runs:
             nodes[claim.name] = claim.node
-    owner = _running_slot(state, view, service.network_of, closest) if service.network_of else ""
+    owner = _running_slot(state, view, service.namespace_owner, closest) if service.namespace_owner else ""
     for bound in (owner, slot, *_tied_slots(state, view, service, closest)):
         if promises := live_promises(state, view, bound) if bound and bound not in nodes else ():
             nodes[bound] = promises[0].node

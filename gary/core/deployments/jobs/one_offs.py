@@ -66,7 +66,7 @@ class OneOffStage(StrEnum):
 class OneOffPlan:
     """What to run. ``networks``: the settings of those networks that the deployed spec may lack.
 
-    ``data_slots``: the slots on this node whose data it mounts. ``network_owner``: the slot whose network it uses.
+    ``data_slots``: the slots on this node whose data it mounts. ``network_owner``: the slot whose namespaces it joins.
     """
 
     service: Service
@@ -107,9 +107,9 @@ class _OneOffFacts(LaunchFacts):
     @cached_property
     def attached(self) -> NetworkAttachments:
         service, owner = self.service, self._run.plan.network_owner
-        if owner:  # A sidecar joins the replica with its own index.
+        if service.network_of:  # A sidecar joins the replica with its own index.
             return network_attachments(self.id, self.here, self.state, f"{service.name}/{index_of(owner)}", service)
-        return network_attachments(self.id, self.here, self._local_state, self.slot, service)
+        return network_attachments(self.id, self.here, self._local_state, self.slot, service, owner)
 
     @cached_property
     def objection(self) -> Reason:
@@ -118,7 +118,7 @@ class _OneOffFacts(LaunchFacts):
     @cached_property
     def missing_data(self) -> MissingContent | None:
         plan = self._run.plan
-        addresses = None if plan.network_owner else self._run.addresses
+        addresses = None if self.service.network_of else self._run.addresses
         lacks = (missing_data(self.here, self.id, self.state, s, self.service, addresses) for s in plan.data_slots)
         return next(filter(None, lacks), None)
 

@@ -135,7 +135,7 @@ class SharedEndpoint:
     resolves to a stable virtual IP address. ``application``: its application's name. ``host_name``: its hostname,
     unless that is one of the aliases. ``boot_epoch``: that of its promise. ``is_proxy``: it has a cluster socket.
     ``routing``: recorded once the network has a proxy. ``is_preview``: its application is a preview, so others know it
-    only by names that contain the application's.
+    only by names that contain the application's. ``is_unnamed``: ``service`` is not one of its DNS names.
     """
 
     node: NodeId
@@ -150,6 +150,7 @@ class SharedEndpoint:
     is_proxy: bool = False
     routing: Routing | None = None
     is_preview: bool = False
+    is_unnamed: bool = False
 
     @property
     def application_id(self) -> str:

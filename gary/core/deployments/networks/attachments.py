@@ -1,4 +1,4 @@
-"""Decide how a container on this node is connected: to private networks, or to another container's network.
+"""Decide how a container on this node is connected: to private networks, and to another container's namespaces.
 
 The engine fixes this when it creates the container. So the container gets a label with a hash of its attachments, and
 is replaced when the label no longer matches.
@@ -29,6 +29,7 @@ from gary.model.reasons import NONE, Reason, ReasonCode, no_subnet, plain, waiti
 from gary.runtime.base import NO_FILES, Attachment, Container, ContainerState, StartRequest
 from gary.spec import DEFAULT_NETWORK, Mode, RestartCondition, RuntimeName, Service, needs_network
 from gary.spec.isolation import is_isolated
+from gary.spec.sidecars import joining
 
 UNATTACHED: Final = "none"
 """The label of a container that was created on a host without private networks."""
@@ -38,7 +39,7 @@ UNATTACHED: Final = "none"
 class NetworkAttachments:
     """The networks that a container must be attached to.
 
-    ``owner``: the container whose network namespace it joins, if any. ``missing``: why it cannot be connected yet;
+    ``owner``: the container whose namespaces it joins, if any. ``missing``: why it cannot be connected yet;
     empty if it can. ``socket``: the identity of the cluster socket that it mounts, if any. ``restarted``: a label
     that counts instead of the container's own (``Promise.wiring``). ``is_unattached``: it runs without its networks,
     because this host has none. ``runs_once``: it is a job, whose run a replacement would repeat.
@@ -55,11 +56,14 @@ class NetworkAttachments:
     @property
     def label(self) -> str:
         """A hash of the attachments, stored as a container label. Empty if Gary attaches the container to nothing."""
+        if self.owner is not None and self.attachments:
+            return f"{replace(self, owner=None).label}-{NetworkAttachments(owner=self.owner).label}"
         parts = sorted(
             f"{attachment.network} {attachment.addresses} {attachment.address} {attachment.is_internal}"
+            + (f" IPv6 {attachment.ipv6_subnet}" if attachment.ipv6 else "")
             for attachment in self.attachments
         )
-        if self.owner is not None:  # Each run of a container has a new network namespace.
+        if self.owner is not None:  # Each run of a container has new namespaces.
             parts.append(f"{self.owner.id} {self.owner.started_at_s}")
         if self.socket:  # A container cannot reach a socket that was created after its start.
             parts.append(self.socket)
@@ -71,37 +75,48 @@ class NetworkAttachments:
             return False
         return container.labels.wiring != "" and self.label not in ("", container.labels.wiring, self.restarted)
 
+    def has_networks_of(self, container: Container) -> bool:
+        """Whether a sidecar has its own networks as it should, or has none."""
+        return not self.attachments or container.labels.wiring.startswith(replace(self, owner=None).label)
+
     def applied_to(self, request: StartRequest) -> StartRequest:
         service, labels = (
             request.service,
-            replace(request.labels, wiring=UNATTACHED if self.is_unattached else self.label),
+            replace(request.labels, wiring=UNATTACHED if self.is_unattached and not self.owner else self.label),
         )
         if self.owner is not None:
-            service = replace(service, network_mode=f"container:{self.owner.id}")
+            service = joining(service, f"container:{self.owner.id}")
         return replace(request, labels=labels, service=service, attachments=self.attachments)
 
 
 def network_attachments(
-    id: DeploymentId, here: MemberNode, state: State, slot: Slot, service: Service
+    id: DeploymentId, here: MemberNode, state: State, slot: Slot, service: Service, owner: Slot = ""
 ) -> NetworkAttachments:
-    """Return the network attachments for this node's container on ``slot``, or the reason why they are not ready."""
+    """Return the network attachments for this node's container on ``slot``, or the reason why they are not ready.
+
+    ``owner``: the slot whose namespaces a one-off container joins.
+    """
     if objection := _objection(here, service):
         return NetworkAttachments(missing=Reason(objection))
     if service.is_isolated and ((engine := here.engines.main_engine()) is None or engine.ignores_networks):
         return NetworkAttachments(missing=Reason(waiting_for("a container engine with private networks")))
-    if owner := network_owner(state, slot, service):
-        found = [c for c in here.engines.containers(id) if c.labels.slot == owner and c.state is ContainerState.RUNNING]
-        found = [each for each in found if not service.is_isolated or _is_isolated(state, each)]
-        if (owners := state.promise(here.node, owner)) and owners.old_run:  # That run is about to end.
-            found = [each for each in found if NetworkAttachments(owner=each).label != owners.old_run]
-        promise = state.promise(here.node, slot)
-        return (
-            NetworkAttachments(owner=found[0], restarted=promise.wiring if promise else "")
-            if found
-            else NetworkAttachments(
-                missing=Reason(waiting_for(f"{owner} to run on this host"), ReasonCode.WAITING_FOR_SLOT)
-            )
-        )
+    own = NetworkAttachments() if service.network_of else _own_attachments(id, here, state, slot, service)
+    if own.missing or not (owner := owner or network_owner(state, slot, service)):
+        return own
+    found = [c for c in here.engines.containers(id) if c.labels.slot == owner and c.state is ContainerState.RUNNING]
+    found = [each for each in found if not service.is_isolated or _is_isolated(state, each)]
+    if (owners := state.promise(here.node, owner)) and owners.old_run:  # That run is about to end.
+        found = [each for each in found if NetworkAttachments(owner=each).label != owners.old_run]
+    if not found:
+        reason = Reason(waiting_for(f"{owner} to run on this host"), ReasonCode.WAITING_FOR_SLOT)
+        return NetworkAttachments(missing=reason)
+    promise = state.promise(here.node, slot)
+    return replace(own, owner=found[0], restarted=promise.wiring if promise else "")
+
+
+def _own_attachments(
+    id: DeploymentId, here: MemberNode, state: State, slot: Slot, service: Service
+) -> NetworkAttachments:
     networks = here.networks
     if not networks.are_on:
         is_unattached = bool(networks_of(service)) and here.engines.runtime_for(service) == RuntimeName.DOCKER
@@ -137,11 +152,11 @@ def is_attached(container: Container) -> bool:
 
 
 def slots_to_reconnect(id: DeploymentId, here: MemberNode, state: State, containers: Containers) -> set[Slot]:
-    """Return this node's sidecars that still run in the network of a container that has been restarted."""
+    """Return this node's sidecars that still run in a namespace of a container that has been restarted."""
     return {
         promise.slot
         for promise in (state.promises_of(here.node) if state.network_owners else ())
-        if (service := state.versions.promised(promise)) and service.network_of
+        if (service := state.versions.promised(promise)) and service.namespace_owner
         if (container := promised_container(state, containers, promise)) and container.state is ContainerState.RUNNING
         if network_attachments(id, here, state, promise.slot, service).outdates(container)
     }

@@ -89,10 +89,12 @@ def network_names(services: Iterable[NetworkService], hosts: HostNames, network:
             qualified.setdefault(qualified_name(connected.application, connected.service.name), []).append(connected)
         if connected.is_preview:
             continue
-        plain.setdefault(connected.service.name, []).append(connected)
         for alias in aliases_of(connected.service, network):
             aliases.setdefault(alias, []).append(connected)
         compose_names += _compose_names(connected)
+        if network in connected.service.unnamed_in:
+            continue
+        plain.setdefault(connected.service.name, []).append(connected)
         numbered += (
             (numbered_name(connected.service.name, replica.slot), replica.address) for replica in connected.replicas
         )

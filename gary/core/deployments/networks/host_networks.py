@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.address_claims import (
@@ -25,6 +25,7 @@ from gary.core.deployments.networks.standings import standings
 from gary.core.deployments.networks.traffic_targets import reachable
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.model.identity import DeploymentId, NodeId, Slot, service_of
+from gary.model.ipv6_addresses import ipv6_address
 from gary.network.base import SEARCH_DOMAIN, Client, Ingress, PrivateNetwork, VirtualAddress
 from gary.runtime.base import Attachment
 from gary.spec import DEFAULT_NETWORK, Port, Service, fingerprint
@@ -89,8 +90,21 @@ def attachments(
                 endpoint.address,
                 endpoint.is_internal,
             )
-            found.append(Attachment(endpoint.network, range, subnets[0], address, SEARCH_DOMAIN, mtu, internal))
+            plain = Attachment(endpoint.network, range, subnets[0], address, SEARCH_DOMAIN, mtu, internal)
+            found.append(_with_ipv6(plain, document, name, service))
     return tuple(found)
+
+
+def _with_ipv6(attachment: Attachment, state: State, network: str, service: Service) -> Attachment:
+    subnet = state.network.settings[network].ipv6_subnet
+    address = subnet and (dict(service.ipv6_addresses).get(network) or ipv6_address(attachment.address, subnet))
+    return replace(attachment, ipv6=_has_ipv6(state, network), ipv6_subnet=subnet, ipv6_address=address)
+
+
+def _has_ipv6(state: State, network: str) -> bool | None:
+    """The engine's default does not apply to a shared or internal network, whose separation is for IPv4."""
+    settings = state.network.settings[network]
+    return bool(settings.ipv6) if state.is_network or settings.internal else settings.ipv6
 
 
 # The host's configuration
@@ -125,6 +139,7 @@ def private_networks(
             hosts=zones[network].hosts,
             is_isolated=network in isolated,
             containers=tuple(sorted(standings(state, view, network, services[network].values()))),
+            ipv6=_has_ipv6(state, network),
         )
         for network in here
     )

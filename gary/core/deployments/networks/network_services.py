@@ -176,23 +176,26 @@ def _shared_services(state: State, view: ClusterView, virtual: Mapping[str, str]
     replicas, applications = _shared_replicas(state, view), attached_applications(state)
     found = {}
     for key, endpoint in {service_of(endpoint.slot): endpoint for endpoint in state.guests}.items():
-        service = _guest_service(endpoint.service, endpoint.aliases, has_virtual=endpoint.has_virtual)
+        service = _guest_service(endpoint)
         address = virtual.get(key, "") if endpoint.has_virtual else ""
         application = applications.get(endpoint.application_id, "")
         found[key] = NetworkService(application, service, tuple(replicas.get(key, ())), address, endpoint.is_preview)
     return found
 
 
-_guest_services: WeakValueDictionary[tuple[str, tuple[str, ...], bool], Service] = WeakValueDictionary()
+_guest_services: WeakValueDictionary[tuple[str, tuple[str, ...], bool, bool], Service] = WeakValueDictionary()
 
 
-def _guest_service(name: str, aliases: tuple[str, ...], *, has_virtual: bool) -> Service:
+def _guest_service(endpoint: SharedEndpoint) -> Service:
     """Return the same object for as long as it is in use, because building and comparing services is slow."""
-    service = _guest_services.get((name, aliases, has_virtual))
-    if service is None:
-        mode = EndpointMode.VIP if has_virtual else EndpointMode.DNSRR
-        service = Service(name, aliases=tuple(map(Alias, aliases)), endpoint_mode=mode)
-        _guest_services[name, aliases, has_virtual] = service
+    key = endpoint.service, endpoint.aliases, endpoint.has_virtual, endpoint.is_unnamed
+    if (service := _guest_services.get(key)) is None:
+        service = _guest_services[key] = Service(
+            endpoint.service,
+            aliases=tuple(map(Alias, endpoint.aliases)),
+            endpoint_mode=EndpointMode.VIP if endpoint.has_virtual else EndpointMode.DNSRR,
+            unnamed_in=(DEFAULT_NETWORK,) if endpoint.is_unnamed else (),
+        )
     return service
 
 
@@ -269,6 +272,7 @@ def guests(
                         boot_epoch,
                         bool(service.docker_socket),
                         routing_of(running, wanted, () if promise is None else promise.exposed, others),
+                        is_unnamed=network.name in service.unnamed_in,
                     ),
                 )
     yield from _stopped_sites(id, state, node, slots)
@@ -289,4 +293,5 @@ def _stopped_sites(
         aliases = tuple(alias.name for alias in service.aliases if alias.network in ("", network.name))
         has_virtual = service.endpoint_mode is EndpointMode.VIP and service.name not in state.stopped_services
         endpoint = SharedEndpoint(node, shared_slot(id, slot), service.name, aliases, False, has_virtual, state.name)
-        yield network, replace(endpoint, routing=routing_of(service, None, ()))
+        is_unnamed = network.name in service.unnamed_in
+        yield network, replace(endpoint, routing=routing_of(service, None, ()), is_unnamed=is_unnamed)

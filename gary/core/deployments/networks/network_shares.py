@@ -79,8 +79,9 @@ class SharedNetwork:
         for endpoint in (each for each in self.state.guests if not each.is_preview):
             for alias in (*endpoint.aliases, endpoint.host_name):
                 found.setdefault(alias.lower(), set()).add(alias.lower())
-            name = endpoint.service
-            found.setdefault(name, set()).update((name, f"tasks.{name}", numbered_name(name, slot_at(endpoint.slot))))
+            if not endpoint.is_unnamed:
+                name, slot = endpoint.service, slot_at(endpoint.slot)
+                found.setdefault(name, set()).update((name, f"tasks.{name}", numbered_name(name, slot)))
         return {short: sorted(names) for short, names in found.items()}
 
 

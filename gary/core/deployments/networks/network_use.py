@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cached_property
 
@@ -42,12 +43,17 @@ class NetworkUse:
         return tuple(sorted(self.allocation.layouts))
 
     @cached_property
-    def internal(self) -> frozenset[str]:
-        """The networks without a way out, each as defined in the latest spec that still uses it."""
-        found: dict[str, bool] = {}
+    def settings(self) -> Mapping[str, Network]:
+        """Each network as defined in the latest spec that still uses it."""
+        found: dict[str, Network] = {}
         for spec in self.specs:
-            found |= dict.fromkeys(_own_networks(spec), False) | {each.name: each.internal for each in spec.networks}
-        return frozenset(name for name, is_internal in found.items() if is_internal)
+            found |= {name: Network(name) for name in _own_networks(spec)} | {each.name: each for each in spec.networks}
+        return found
+
+    @cached_property
+    def internal(self) -> frozenset[str]:
+        """The networks without a way out."""
+        return frozenset(name for name, network in self.settings.items() if network.internal)
 
     @cached_property
     def shared(self) -> tuple[Network, ...]:

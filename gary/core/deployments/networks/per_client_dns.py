@@ -100,7 +100,8 @@ class ClientNames:
         peers = () if connected is None else connected.healthy + connected.starting
         position = peers.index(address) if address in peers else len(peers)
         addresses = (address, *peers[:position], *peers[position + 1 :])
-        own = (service.name, qualified_name(application, service.name))
+        qualified = qualified_name(application, service.name)
+        own = (qualified,) if part.network in service.unnamed_in else (service.name, qualified)
         aliases = (alias for alias in aliases_of(service, part.network) if alias not in self._state.services)
         first = addresses[:OWN_NAME_ADDRESSES_MAX]
         names = dict.fromkeys(own, first)

@@ -80,7 +80,7 @@ def _restored(state: State, rollbacks: Iterable[Rollback]) -> Spec | None:
     for rollback in rollbacks:
         spec, failed = state.specs.get(rollback.before), services.get(rollback.service)
         before = None if spec is None else spec.service(rollback.service)
-        if spec is None or before is None or failed is None or before.network_of not in ("", *services):
+        if spec is None or before is None or failed is None or before.namespace_owner not in ("", *services):
             return None
         if before.replicate and failed.replicate:
             common = failed if failed.name in state.data.sharing else before

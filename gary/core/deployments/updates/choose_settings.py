@@ -11,6 +11,7 @@ from gary.model.identity import Slot, service_of
 from gary.spec import Condition, FailureAction, MountType, Order, RestartPolicy, RuntimeName, Service, Spec, Update
 from gary.spec.derived import derived
 from gary.spec.host_data import memory_volumes, source_of
+from gary.spec.sidecars import NAMESPACES
 
 
 def plan(state: State, service: Service) -> Update:
@@ -77,6 +78,8 @@ def reason_to_stop_first(old: Spec | None, new: Spec, service: Service) -> str:
             return f"two containers cannot both publish host port {port.host}; use 'mode: ingress' to share it"
     if service.mac_address and service.mac_address == before.mac_address:
         return "two containers cannot have the same mac_address"
+    if set(service.ipv6_addresses) & set(before.ipv6_addresses):
+        return "two containers cannot have the same ipv6_address"
     if written := sorted(_written(before) & _written(service)):
         return f"two containers must not write to {written[0]} at the same time"
     for mount in service.mounts:
@@ -87,8 +90,10 @@ def reason_to_stop_first(old: Spec | None, new: Spec, service: Service) -> str:
         for candidate in (before, service)
     ):
         return "both containers would use the host's network and could need the same port"
-    if service.network_of or any(candidate.network_of == service.name for candidate in new.services):
-        return "the service shares a container's network with another service"
+    for sidecar in new.services:
+        for key, owner in sidecar.shared_namespaces.items():
+            if service.name in (sidecar.name, owner):
+                return f"the service shares a container's {NAMESPACES[key]} with another service"
     return "a job must not run twice at the same time" if is_job(new, service) else ""
 
 

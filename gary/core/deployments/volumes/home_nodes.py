@@ -202,18 +202,18 @@ def works_with_data(state: State, slot: Slot, service: Service, anonymous: Conta
 
 
 def network_owner(state: State, slot: Slot, service: Service | None) -> Slot:
-    """Return the slot whose network namespace the container of ``slot`` uses; empty if it has its own."""
-    if service is None or not service.network_of:
+    """Return the slot whose network or other namespace the container of ``slot`` joins; empty if there is none."""
+    if service is None or not service.namespace_owner:
         return ""
-    same_index = f"{service.network_of}/{index_of(slot)}"
-    colocated = [other for other in slots_on_same_host(state, slot) if service_of(other) == service.network_of]
+    same_index = f"{service.namespace_owner}/{index_of(slot)}"
+    colocated = [other for other in slots_on_same_host(state, slot) if service_of(other) == service.namespace_owner]
     return colocated[0] if colocated and same_index not in colocated else same_index
 
 
 def follows_owner(state: State, slot: Slot) -> bool:
-    """Whether ``slot`` uses another container's network and has no data, so it runs wherever that container runs."""
+    """Whether ``slot`` joins another container's namespace and has no data, so it runs wherever that container runs."""
     service = state.service(slot)
-    return service is not None and bool(service.network_of) and not home_of(state, slot)
+    return service is not None and bool(service.namespace_owner) and not home_of(state, slot)
 
 
 def group_of(state: State, slot: Slot) -> Slot:

@@ -23,7 +23,7 @@ REWRITTEN = {
     *("resources", "is_isolated"),
 }
 RESET = {
-    *("is_at_most_once", "data_defaults"),
+    *("is_at_most_once", "data_defaults", "ipv6_addresses"),
     *("ports", "expose", "ingress", "entries", "addresses", "dns", "routing_labels", "floating_addresses"),
     *("address_claim", "schedule", "timezone", "replicate", "group", "same_everywhere", "exclude_data", "mode"),
     *("spread", "replicas_per_node_max", "runtime", "privileged", "devices", "device_requests", "device_cgroup_rules"),
