@@ -9,10 +9,12 @@ from __future__ import annotations
 import errno
 import re
 import socket
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import reduce
 from ipaddress import IPv4Address, ip_address
+from operator import and_
 from typing import Final
 
 from gary.network.floating.host_addresses import Ip
@@ -26,6 +28,7 @@ _STATUS: Final = 3
 _SEEN_REPLY: Final = 2
 _MARK: Final = 8
 _MARK_MASK: Final = 21
+_ALL_BITS: Final = 0xFFFFFFFF
 _ORIGINAL: Final = 1
 _REPLY: Final = 2
 _NESTED: Final = 0x8000
@@ -78,12 +81,25 @@ class Connection:
         return self.reply.source
 
 
-def delete_flows(marks: Iterable[int]) -> None:
-    """Delete the conntrack entries with these marks in the calling thread's network namespace. Raises ``OSError``."""
-    for mark in marks:
-        body = FAMILY + attribute(_MARK, mark.to_bytes(4)) + attribute(_MARK_MASK, b"\xff" * 4)
-        for _ in request(_DELETE, REQUEST_WITH_ACK, body):
+def delete_flows(marks: Collection[int]) -> None:
+    """Delete the conntrack entries with these marks in the calling thread's network namespace. Raises ``OSError``.
+
+    Each request walks the kernel's whole hash table. So one listing first tells which of several marks are in use.
+    """
+    for mark in _marks_in_use(marks) if len(marks) > 2 else marks:
+        for _ in request(_DELETE, REQUEST_WITH_ACK, _with_mark(mark, _ALL_BITS)):
             raise OSError("unexpected response from the kernel to a conntrack delete request")
+
+
+def _marks_in_use(marks: Collection[int]) -> set[int]:
+    """The kernel lists only the entries with the bits that all marks have, which leaves out the unmarked majority."""
+    common = reduce(and_, marks)
+    flows = request(_GET, REQUEST_ALL, _with_mark(common, common))
+    return {int.from_bytes(attributes(flow[len(FAMILY) :]).get(_MARK, b"")) for flow in flows}.intersection(marks)
+
+
+def _with_mark(mark: int, mask: int) -> bytes:
+    return FAMILY + attribute(_MARK, mark.to_bytes(4)) + attribute(_MARK_MASK, mask.to_bytes(4))
 
 
 def delete_misdirected_flows(targets: Mapping[int, int], destination: IPv4Address) -> None:

@@ -8,6 +8,7 @@ import socket
 import time
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
+from ipaddress import IPv4Address
 
 import pytest
 
@@ -15,6 +16,7 @@ from gary.core.io.fence_requests import CloseFence
 from gary.network.base import Standing, VirtualAddress, Wanted
 from gary.network.connections.connection_watch import PROBING_ROUNDS, ROUND_S
 from gary.network.connections.conntrack import delete_flows
+from gary.network.netfilter import FAMILY, REQUEST_ALL, attribute, request
 from gary.network.testing import SHOP, network, part
 from tests.gary.network.hosts import PATIENCE_S
 from tests.gary.network.published import FAR, NEAR, TO_FAR, TO_NEAR, WEB, Site, run_container, site
@@ -151,6 +153,23 @@ def test_clients_are_reset_when_the_engine_has_removed_a_fenced_server(place: Si
     place.entry.place.inside(lambda: delete_flows([0]))
     apply(place, None)
     assert hanging(paths) == set()
+
+
+def test_the_flows_of_many_removed_replicas_are_deleted_and_no_others(place: Site) -> None:
+    marks, host = [int(IPv4Address(f"10.200.{number}.2")) for number in range(1, 7)], place.entry.place
+    rules = (f"udp dport {port} ct mark set {mark}" for port, mark in enumerate(marks[:3], 9001))
+    chain = f"chain out {{ type filter hook output priority 0; {'; '.join(rules)}; }}"
+    place.shell(f"nft 'table ip marking {{ {chain}; }}'")
+
+    def send_and_delete() -> set[int]:
+        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client:
+            for port in range(9001, 9005):
+                client.sendto(b"", ("127.0.0.1", port))
+        delete_flows([marks[0], *marks[2:]])
+        flows = b"".join(request(0x0101, REQUEST_ALL, FAMILY))
+        return {port for port in range(9001, 9005) if attribute(3, port.to_bytes(2)) in flows}
+
+    assert host.inside(send_and_delete) == {9002, 9004}
 
 
 def test_only_new_connections_to_an_awaited_host_are_refused(place: Site, paths: Paths) -> None:
