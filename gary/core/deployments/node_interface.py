@@ -78,11 +78,11 @@ class PrivateNetworks(Protocol):
     def socket_identity(self, deployment: DeploymentId, service: Service) -> str | IoFailure:
         """Return the identity of the service's cluster socket, or why it has none. A change causes an evaluation."""
 
-    def announce(self, state: State, until_s: float) -> Sequence[Callable[[], bool]]:
+    def announce(self, id: DeploymentId, state: State, until_s: float) -> Sequence[Callable[[], bool]]:
         """Tell the members of the application's shared networks that a container was taken out of service.
 
         Return functions that report whether they have received the change, and whether this host's firewall rules are
-        updated. The waits for the members end at ``until_s``.
+        updated, which causes an evaluation. The waits for the members end at ``until_s``.
         """
 
     def look_soon(self, deployment: DeploymentId) -> None:

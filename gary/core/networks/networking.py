@@ -138,6 +138,8 @@ class Networking:
         self._revision = 0
         """How many times the desired configuration has been computed."""
         self._applied_revision = 0
+        self._announcing: set[DeploymentId] = set()
+        """The deployments whose containers begin to drain once the next revision is applied."""
         """How many of those configurations have been applied, or needed no change."""
         self._has_applied = self._stays_ready = False
         self._is_due = False
@@ -227,9 +229,10 @@ class Networking:
     def socket_identity(self, deployment: DeploymentId, service: Service) -> str | IoFailure:
         return self._sockets.identity(deployment, service)
 
-    def announce(self, state: State, until_s: float) -> Sequence[Wait]:
+    def announce(self, id: DeploymentId, state: State, until_s: float) -> Sequence[Wait]:
         if not self.are_on:
             return ()
+        self._announcing.add(id)
         revision = self._revision
         waits: list[Wait] = [lambda: self._applied_revision > revision]
         for network in self.shared(state).values():
@@ -279,7 +282,7 @@ class Networking:
         self._tunnels = self.peers()
         wanted = self._wanted(repaired)
         if wanted == self._applied:
-            self._applied_revision = self._revision
+            self._note_applied()
         else:
             self._is_busy = self._has_applied = True
             applied, failed = partial(self._on_applied, wanted), partial(self._finish_apply, wanted, RETRY_S)
@@ -412,7 +415,7 @@ class Networking:
         waiting, self._waiting = self._waiting, set()
         for id in sorted(waiting & self._deployments.keys()):
             self._evaluate(id)
-        self._applied_revision = self._revision
+        self._note_applied()
         users = Counter((*taken, *((to.protocol, to.host_port) for each in wanted.networks for to in each.ingress)))
         self._taken_ports = {port for port, count in users.items() if count > 1}
         self._publish_ports()
@@ -421,6 +424,11 @@ class Networking:
             self._events.tell("network", failure or "the private networks are configured correctly again")
         if wanted.networks or wanted.peers or failure:
             self._clock.after(again_s, partial(self._reapply, wanted))
+
+    def _note_applied(self) -> None:
+        announcing, self._announcing, self._applied_revision = self._announcing, set(), self._revision
+        for id in sorted(announcing & self._deployments.keys()):
+            self._evaluate(id)
 
     def _reapply(self, applied: Wanted, now: float) -> None:
         if applied is self._applied:

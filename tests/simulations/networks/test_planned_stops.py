@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from gary.core.deployments.containers import admission, promise_keeper
-from gary.core.deployments.containers.connection_draining import DRAIN_S, HEARING_S_MAX
+from gary.core.deployments.containers.connection_draining import DRAIN_S, HEARING_S_MAX, LOOK_AGAIN_S
 from gary.core.deployments.documents.promises import Promise
 from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.assignment import Withdrawal
@@ -70,6 +70,14 @@ def test_a_drain_waits_for_a_slow_node_that_is_only_a_member_of_the_shared_netwo
     command(traffic, "scale", services={"web": 1})
     assert traffic.cluster.run_until(lambda: bool(traffic.signals), 20.0)
     assert traffic.signals[0].at_s - began_s >= 4.0 + DRAIN_S
+
+
+def test_the_drain_time_begins_as_soon_as_the_members_have_acknowledged() -> None:
+    traffic = traffic_of(Spec("shop", (Service("web", image="web:1", replicas=2),)), hosts=3)
+    began_s = traffic.cluster.clock.now
+    command(traffic, "scale", services={"web": 1})
+    assert traffic.cluster.run_until(lambda: bool(traffic.signals), 20.0)
+    assert DRAIN_S <= traffic.signals[0].at_s - began_s < DRAIN_S + LOOK_AGAIN_S
 
 
 def test_a_member_that_never_acknowledges_delays_the_stop_for_a_bounded_time() -> None:

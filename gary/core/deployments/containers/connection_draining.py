@@ -38,6 +38,7 @@ HEARING_S_MAX = 10.0
 ADDRESS_S_MAX = 30.0
 """That wait if another node must first take a floating address, which may need a request to a provider."""
 LOOK_AGAIN_S = 0.25
+"""How often to check the waits that may not report their end, such as those for shared networks and addresses."""
 
 Wait = Callable[[], bool]
 """A function that returns whether an awaited event has happened."""
@@ -111,9 +112,10 @@ class Drains:
         return found
 
     def _announce(self, until_s: float) -> Sequence[Wait]:
-        """Return functions that tell whether all hosts have this node's changes. They are polled until ``until_s``."""
+        """Return functions that tell whether all hosts have this node's changes. They count until ``until_s``."""
         self._node.networks.look_soon(self._id)  # Shared networks must learn which containers are about to stop.
-        waits = self.when_replicated(until_s), *self._node.networks.announce(self._network_state(), until_s)
+        replicated = self.when_replicated(until_s, then=lambda: self._node.evaluate_changes(self._id))
+        waits = replicated, *self._node.networks.announce(self._id, self._network_state(), until_s)
         return *waits, lambda: not self._node.addresses.is_handing_over(self._id)
 
     def _has_proxy(self) -> bool:
@@ -121,10 +123,10 @@ class Drains:
         shared = self._node.networks.shared(self._network_state()).values()
         return self._store.state.network.has_proxy or any(network.state.network.has_proxy for network in shared)
 
-    def when_replicated(self, until_s: float) -> Wait:
+    def when_replicated(self, until_s: float, then: Callable[[], None] = lambda: None) -> Wait:
         """Return a function that tells whether all live members have stored the current document.
 
-        The wait is abandoned at ``until_s``.
+        The wait is abandoned at ``until_s``. ``then`` is called whenever a part of it ends.
         """
 
         def enough() -> int:
@@ -136,6 +138,8 @@ class Drains:
                 wait.cancel()
 
         waits = [self._sync.durable(head, enough) for head in sorted(self._store.document.replica.heads())]
+        for wait in waits:
+            wait.listen(then)
         self._node.clock.after(until_s - self._node.clock.now, give_up)
         self._sync.check_waiting()
         return lambda: all(wait.is_done and wait.error is None for wait in waits)
