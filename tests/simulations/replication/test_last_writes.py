@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from gary.core.io.effects import StopContainer
+from gary.core.io.io_requests import RequestIo
+from gary.core.io.snapshot_requests import TakeSnapshot
 from gary.spec import Partition
 from gary.spec.replication import Replicate
 from simulations.checkers.replicated_writes import writes_in
@@ -53,6 +56,55 @@ def shut_down(world, *hosts):
 def status_of(world, host):
     (group,) = world.cluster.answer(host, "status", {"app": "shop"})["replication"]
     return group
+
+
+def hand_over(world, home, how):
+    """Return how many snapshots the home has taken while its service ran, while that stopped, and afterwards."""
+    taken, stops = [0, 0, 0], []
+
+    def note(host, effect):
+        if isinstance(effect, StopContainer):
+            stops.append(effect)
+        elif host is home and isinstance(effect.question, TakeSnapshot):
+            taken[bool(stops) + (home not in world.serving())] += 1
+
+    for kind in (StopContainer, RequestIo):
+        world.cluster.driver.watch(kind, note)
+    if how == "move":
+        world.cluster.answer(home, "move", {"app": "shop", "slot": "web"})
+    else:
+        world.cluster.shut_down(home)
+    assert_takeover_without_loss(world, home, 15.0)
+    return taken
+
+
+@pytest.mark.parametrize("how", ["move", "shutdown"])
+@pytest.mark.parametrize(("stop_s", "rounds"), [(0.9, range(1)), (5.0, range(4, 9))])
+def test_a_handover_copies_while_a_slow_program_stops(how, stop_s, rounds):
+    world, home, _ = settled()
+    home.timing.stop_s = stop_s, stop_s
+    _, while_stopping, afterwards = hand_over(world, home, how)
+    assert (while_stopping in rounds, afterwards) == (True, 1)
+
+
+def test_small_rounds_become_rare_while_a_program_stops():
+    world, home, _ = settled()
+    world.cluster.transfer_service.stores.incremental_pull_s = 0.25
+    home.timing.stop_s = 9.0, 9.0
+    assert hand_over(world, home, "move") == [1, 3, 1]
+
+
+@pytest.mark.parametrize(("pulls_s", "rounds"), [((2.5, 1.25, 0.25), 3), ((2.0, 2.0), 2)])
+def test_a_move_copies_until_a_round_is_small_or_no_longer_shrinks(pulls_s, rounds):
+    world, home, _ = settled()
+    durations = iter(pulls_s)
+
+    def set_duration(host, effect):
+        if isinstance(effect.question, TakeSnapshot):
+            world.cluster.transfer_service.stores.incremental_pull_s = next(durations, 0.25)
+
+    world.cluster.driver.watch(RequestIo, set_duration)
+    assert hand_over(world, home, "move") == [rounds, 0, 1]
 
 
 @pytest.mark.parametrize("containers_stop", [True, False])

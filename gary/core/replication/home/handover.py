@@ -1,7 +1,7 @@
 """Pass a group on to a holder without losing a write: for a move, a shutdown or a resignation.
 
 1. ``CATCHING_UP``: the holder copies while the services run, so that the final snapshot is small.
-2. ``STOPPING``: the home stops the services.
+2. ``STOPPING``: the home stops the services. If that takes long, the holder copies what they write meanwhile.
 3. ``FINAL_SNAPSHOT``: it takes a snapshot, and waits until the holder has it.
 4. ``COMMITTED``: it names the holder as its successor, and gives up its live data.
 
@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import math
 from abc import abstractmethod
+from collections.abc import Collection
 from dataclasses import replace
 from enum import Enum, auto
 from typing import NamedTuple
@@ -33,9 +34,13 @@ from gary.core.replication.operations import AddHold, HomeOperation, Phase, Snap
 from gary.core.replication.participant import Participant
 from gary.model.identity import NodeId
 
-CATCH_UP_S = 3.0
-"""A move stops the services once the target has received a snapshot within this time, or after ``PASSES_MAX``."""
-PASSES_MAX = 4
+SMALL_ROUND_S = 0.5
+"""A snapshot that reaches the target within this time leaves few writes for the final one."""
+SHRINKING = 0.8
+"""A move copies again while a round takes at most this share of the one before, up to ``PASSES_MAX`` times."""
+PASSES_MAX = 8
+SLOW_STOP_S = 1.0
+"""A program that takes longer to stop may be writing much, so the copying goes on meanwhile."""
 LAST_WRITES_S = 60.0
 SHUTTING_DOWN = "the host or its agent is shutting down"
 
@@ -57,10 +62,11 @@ class Rules(NamedTuple):
     adds_grace: bool
     patience_s: float | None
     on_failure: OnFailure
+    copies_while_stopping: bool = False
 
 
-MOVE = Rules(LAST_WRITES_S, True, None, OnFailure.RESUME)
-SHUTDOWN = Rules(math.inf, False, None, OnFailure.STAY_STOPPED)
+MOVE = Rules(LAST_WRITES_S, True, None, OnFailure.RESUME, copies_while_stopping=True)
+SHUTDOWN = Rules(math.inf, False, None, OnFailure.STAY_STOPPED, copies_while_stopping=True)
 """The agent's exit is its time limit."""
 RESIGN_WHILE_SERVING = Rules(LAST_WRITES_S, False, 10.0, OnFailure.RESUME)
 """A faulty home that still serves is better than lost writes."""
@@ -84,7 +90,8 @@ class Handover(HomeOperation):
         self._group = group
         self._add_hold = add_hold
         self._rules = rules
-        self._stopping_since = math.inf
+        self._stopping_since = self._next_round_at = math.inf
+        self._pause_s = SLOW_STOP_S
 
     @property
     def stops_services(self) -> bool:
@@ -106,6 +113,8 @@ class Handover(HomeOperation):
         if error := self._reason_to_give_up():
             self._give_up(error)
         elif self.phase > Phase.CATCHING_UP:
+            if self._rules.copies_while_stopping:
+                self._copy_while_stopping()
             self._send_last_writes()
         elif self._catch_up():
             self._stop_services()
@@ -121,7 +130,30 @@ class Handover(HomeOperation):
     def _stop_services(self) -> None:
         self._drop_hold()
         self.phase, self.step, self._stopping_since = Phase.STOPPING, "stopping the services", self._group.now
+        self._next_round_at = self._group.now + SLOW_STOP_S
         self._group.wake(self._group.now)
+
+    def _copy_while_stopping(self) -> None:
+        """Send a snapshot after each large round. A small one could only delay the final one, so the pause doubles."""
+        group, hold, contents = self._group, self.hold, self._group.store.contents
+        if self.phase is not Phase.STOPPING or group.host.has_stopped() or group.host.container_obstacle():
+            return
+        if hold is not None and any(self._has_received(node) for node in self._receivers()):
+            self._pause_s = 2 * self._pause_s if group.now - hold.taken_at <= SMALL_ROUND_S else SLOW_STOP_S / 2
+            self._next_round_at = hold.taken_at + self._pause_s
+            self._drop_hold()
+        has_space = contents is not None and not contents.is_short_of_space  # The final snapshot needs the reserve.
+        if self.hold is None and has_space and self._receivers() and group.is_due(self._next_round_at):
+            self._ask_for_snapshot()
+
+    def _receivers(self) -> Collection[NodeId]:
+        return [self.target] if self.target else self._group.record.holders
+
+    def _has_received(self, node: NodeId) -> bool:
+        """Whether ``node`` has the snapshot of ``hold``."""
+        position = None if self.hold is None else self.hold.position
+        report = self._group.peers.report_of(node, since=self.began_at)
+        return position is not None and report is not None and report.newest is not None and report.newest >= position
 
     def _send_last_writes(self) -> None:
         if self.phase is Phase.STOPPING and self._group.host.has_stopped():
@@ -194,7 +226,7 @@ class RequestedHandover(Handover):
 
     def __init__(self, group: Participant, add_hold: AddHold, target: NodeId) -> None:
         super().__init__(group, add_hold, MOVE, target)
-        self._passes = 0
+        self._passes, self._last_round_s = 0, math.inf
         self.only_copies = False
 
     def copy_last_writes(self) -> None:
@@ -246,7 +278,7 @@ class RequestedHandover(Handover):
         if hold is None:
             self.step = f"copying the data to {name}"
             self._ask_for_snapshot()
-        elif hold.position is None or report is None or report.newest is None or report.newest < hold.position:
+        elif report is None or not self._has_received(self.target):
             return False
         elif report.scrub.passed != self.scrub_number:
             self.step = f"verifying the copy on {name}"
@@ -255,10 +287,11 @@ class RequestedHandover(Handover):
         elif not may_succeed(group, self.target):
             self.step = f"waiting for {name}: it is not a voter yet"
         else:
-            self._passes += 1
+            round_s, before_s = group.now - hold.taken_at, self._last_round_s
+            self._passes, self._last_round_s = self._passes + 1, round_s
             self._drop_hold()
             group.wake(group.now)
-            return group.now - hold.taken_at <= CATCH_UP_S or self._passes >= PASSES_MAX
+            return round_s <= SMALL_ROUND_S or round_s > SHRINKING * before_s or self._passes >= PASSES_MAX
         return False
 
 
