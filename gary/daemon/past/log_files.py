@@ -54,12 +54,16 @@ class LogFiles:
             os.utime(file.fileno(), ns=(last_ns, last_ns))
             os.fsync(file.fileno())
 
-    def mark_gap(self, owner: str, slot: Slot, until_s: float) -> None:
-        name = quote(slot, "") + _GAP
+    def mark_gap(self, owner: str, slot: Slot, until_s: float, container: str = "") -> None:
+        """A gap with a ``container`` can be closed again."""
+        name = _gap_name(slot, container)
         with suppress(FileNotFoundError):
             until_s = max(until_s, (self._directory.root / owner / name).stat().st_mtime)
         with self._directory.open(owner, name, "ab") as file:
             os.utime(file.fileno(), (until_s, until_s))
+
+    def close_gap(self, owner: str, slot: Slot, container: str) -> None:
+        (self._directory.root / owner / _gap_name(slot, container)).unlink(missing_ok=True)
 
     def find(self, owners: Iterable[str], window: LogWindow) -> KeptLogs:
         segments: list[LogSegment] = []
@@ -68,7 +72,7 @@ class LogFiles:
             # A file system may round the time down to a second.
             files = [file for file in self._directory.files(owner) if file.modified_s + 1 >= window.since_s]
             gaps |= {
-                unquote(each.name.removesuffix(_GAP)): each.modified_s for each in files if each.name.endswith(_GAP)
+                unquote(each.name.partition("+")[0]): each.modified_s for each in files if each.name.endswith(_GAP)
             }
             segments += [segment for _, segment in _segments(owner, files) if segment.first_s <= window.until_s]
         return KeptLogs(segments, gaps)
@@ -110,6 +114,10 @@ def _segments(owner: str, files: Iterable[PastFile]) -> Iterator[tuple[PastFile,
         if found := _SEGMENT.fullmatch(file.name):
             slot, container = unquote(found["slot"]), unquote(found["container"])
             yield file, LogSegment(owner, file.name, slot, container, int(found["number"]), int(found["first_s"]))
+
+
+def _gap_name(slot: Slot, container: str) -> str:
+    return f"{quote(slot, '')}+{quote(container, '')}{_GAP}"
 
 
 def _on_disk(size_bytes: int) -> int:

@@ -25,8 +25,9 @@ COPY_WAIT_S = 0.25
 """How long a removal waits for the whole copy to be on disk."""
 OPEN_WAIT_S = 5.0
 """How long a removal waits for the first line. Without that, the log is given up."""
-FINISH_WAIT_S = 10.0
-"""How long a reader, or the agent's exit, waits for the copies that are in progress."""
+COPY_S_MAX = 120.0
+EXIT_WAIT_S = 2.0
+"""How long the agent's exit waits for the copies that are in progress. Leases run out while it restarts."""
 SEGMENT_BYTES = 256 << 10
 CHUNK_BYTES = 100
 """What a chunk counts besides its data. The core reads a segment in one input, so many short lines must not fit."""
@@ -58,12 +59,13 @@ class LogKeeper:
             copy.cancel()
 
     async def finish(self, owners: Collection[str]) -> None:
-        """Wait a while for the copies of ``owners``."""
+        """Wait for the copies of ``owners``."""
         if copies := [copy for copy, owner in self._copies.items() if owner in owners]:
-            await asyncio.wait(copies, timeout=FINISH_WAIT_S)
+            await asyncio.wait(copies)
 
     async def close(self) -> None:
-        await self.finish({*self._copies.values()})
+        if self._copies:
+            await asyncio.wait(self._copies, timeout=EXIT_WAIT_S)
         for copy in self._copies:
             copy.cancel()
         await asyncio.gather(*self._copies, return_exceptions=True)
@@ -73,11 +75,12 @@ class LogKeeper:
     ) -> None:
         gap_until_s = time.time()
         try:
-            gap_until_s = await self._copy(runtime, owner, container, is_open)
+            async with asyncio.timeout(COPY_S_MAX):
+                gap_until_s = await self._copy(runtime, owner, container, is_open)
         except (ContainerMissing, LogUnreadable):  # It has no log, as with the logging driver ``none``.
             gap_until_s = 0.0
         except (RuntimeFailure, OSError) as error:
-            _log.warning("cannot keep the log of container %s: %s", container.name, error)
+            _log.warning("cannot keep the log of container %s: %s", container.name, str(error) or "it took too long")
         finally:
             is_open.set()
             if gap_until_s > time.time() - KEEP_S:
@@ -89,11 +92,12 @@ class LogKeeper:
     async def _copy(self, runtime: TimedLogRuntime, owner: str, container: Container, is_open: asyncio.Event) -> float:
         """Return the time up to which lines were left out, or 0."""
         segment: list[LogChunk] = []
+        slot = container.labels.slot
         count = first_ns = at_ns = number = size_bytes = 0
 
         async def write() -> None:
             if segment and at_ns / 10**9 > time.time() - KEEP_S:
-                await asyncio.to_thread(self._files.write, owner, container.labels.slot, container.id, number, segment)
+                await asyncio.to_thread(self._files.write, owner, slot, container.id, number, segment)
 
         async with aclosing(runtime.timed_logs(container.id, LogWindow(), follow=False, tail=LINES_MAX)) as chunks:
             async for chunk in chunks:
@@ -103,8 +107,12 @@ class LogKeeper:
                 segment.append(chunk if chunk.at_ns else LogChunk(chunk.stream, chunk.data, at_ns))
                 size_bytes += CHUNK_BYTES + len(chunk.data)
                 if size_bytes >= SEGMENT_BYTES:
+                    if not number:  # The agent may be killed before it has the last lines, which matter most.
+                        await asyncio.to_thread(self._files.mark_gap, owner, slot, time.time(), container.id)
                     await write()
                     segment, number, size_bytes = [], number + 1, 0
         is_open.set()
         await write()
+        if number:
+            await asyncio.to_thread(self._files.close_gap, owner, slot, container.id)
         return first_ns / 10**9 if count >= LINES_MAX else 0.0

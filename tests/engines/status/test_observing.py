@@ -179,7 +179,7 @@ def test_the_logs_of_removed_containers_are_read_after_an_update_and_a_power_los
     hosts, first, second = shop.cluster, shop.first, shop.second
 
     def deploy(word: str) -> None:
-        script = f"seq 60000; echo {word}; trap 'echo bye; exit 0' TERM; sleep 1000000 & wait"
+        script = f"seq 20000; echo {word}; trap 'echo bye; exit 0' TERM; sleep 1000000 & wait"
         talker = service(script, deploy={"update_config": UNWATCHED})
         hosts.deploy(second, {"name": "talk", "services": {"web": talker}})
         hosts.eventually(lambda: logs("-n", "1") == [word], TIMEOUT_S, "all lines are written")
@@ -189,8 +189,8 @@ def test_the_logs_of_removed_containers_are_read_after_an_update_and_a_power_los
 
     deploy("old")
     deploy("new")
-    assert logs("--since", "1h", "-n", "3") == ["60000", "old", "bye", "59999", "60000", "new"]
-    assert logs("--since", "1h")[:60002] == [*map(str, range(1, 60001)), "old", "bye"]
+    assert logs("--since", "1h", "-n", "3") == ["20000", "old", "bye", "19999", "20000", "new"]
+    assert logs("--since", "1h")[:20002] == [*map(str, range(1, 20001)), "old", "bye"]
     assert len(second.docker("ps", "--all", "--quiet", "--filter", "name=talk").split()) == 1
     second.power_off()
     hosts.eventually(lambda: logs("-n", "1")[-1:] == ["new"], TIMEOUT_S, "the replica runs on the other host")

@@ -59,7 +59,7 @@ import gary.core.replication.group, gary.daemon.replication.live_host, gary.daem
 import gary.core.commands.deploy.deploy, gary.core.commands.status.status
 """
 PROCESSES = {
-    "agent": Process("asyncio, hashlib, shutil, sqlite3", AGENT, 41.2, 782, ("cryptography", "gary.transfer.server")),
+    "agent": Process("asyncio, hashlib, shutil, sqlite3", AGENT, 42.5, 829, ("cryptography", "gary.transfer.server")),
     "worker": Process("hashlib, shutil, ssl", "import gary.transfer.worker", 8.3, 80, ("asyncio", "gary.spec")),
     "socket": Process(
         "hashlib, socket",

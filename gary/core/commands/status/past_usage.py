@@ -48,12 +48,12 @@ async def own(here: CommandedNode, command: Command, deployment: Deployment | No
 
 
 def _steps(here: CommandedNode, command: Command, series_count: int) -> Steps:
-    """Limit the requested range to the minutes that can have a sample."""
+    """Limit the requested range to a week of minutes that have ended."""
     now_s = here.clock.wall_s() // SAMPLE_S * SAMPLE_S
     until_s = min(now_s, inf if command["until"] is None else command["until"])
     since_s = until_s - DEFAULT_RANGE_S if command["since"] is None else command["since"]
     points = min(command["points"], POINTS_MAX, ALL_POINTS_MAX // max(1, series_count))
-    return Steps.covering(max(since_s, now_s - KEEP_S), until_s, points)
+    return Steps.covering(max(since_s, until_s - KEEP_S), until_s, points)
 
 
 async def _collect(

@@ -45,7 +45,7 @@ def files(tmp_path: Path) -> LogFiles:
 
 @pytest.fixture
 def keeper(files: LogFiles, monkeypatch: pytest.MonkeyPatch) -> LogKeeper:
-    for name, value in {"SEGMENT_BYTES": 300, "COPY_WAIT_S": 0.01, "OPEN_WAIT_S": 0.01}.items():
+    for name, value in {"SEGMENT_BYTES": 300, "COPY_WAIT_S": 0.01, "OPEN_WAIT_S": 0.2}.items():
         monkeypatch.setattr(log_keeper, name, value)
     return LogKeeper(files, Counter(), lambda: asyncio.sleep(0))
 
@@ -62,6 +62,16 @@ async def test_a_removal_does_not_wait_for_the_rest_of_a_log_that_is_open(keeper
     removed.set()
     assert await kept(keeper, files) == (CHUNKS, [])
     assert [each.number for each in files.find(["shop"], LogWindow(NOW_S - 96, NOW_S - 94)).segments] == [1, 2]
+
+
+async def test_an_agent_that_is_killed_during_a_copy_leaves_a_gap(keeper: LogKeeper, files: LogFiles) -> None:
+    rest = asyncio.Event()
+    await keeper.keep(Engine(*CHUNKS[:5], rest), "shop", CONTAINER)
+    while not (on_disk := files.find(["shop"], LogWindow())).segments:  # noqa: ASYNC110 - a thread writes the file
+        await asyncio.sleep(0.01)
+    assert list(on_disk.gaps) == ["web/1"]
+    rest.set()
+    assert await kept(keeper, files) == (CHUNKS[:5], [])
 
 
 @pytest.mark.parametrize("fault", [asyncio.Event, lambda: EngineUnavailable("docker", "it is down")])
