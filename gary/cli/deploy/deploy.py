@@ -1,34 +1,20 @@
 """``gary deploy``: deploy or update an application from its Compose files."""
 
 import contextlib
-import dataclasses
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
 from gary.cli.deploy.deploy_steps import (
-    INTERRUPTED_CHANGE,
     WAIT_TIMEOUT_S,
     Timeout,
-    explain_ctrl_c,
-    print_changes,
-    print_host_loss,
-    wait_and_report,
-    wait_for_replication,
-    warn_about_networks,
-    warn_before_change,
 )
 from gary.cli.exit_codes import BadInput
 from gary.cli.options import AsJson, Verbose, Yes, client
 from gary.cli.subcommands import subcommand
-from gary.cli.terminal import print_stdout, progress_message
 from gary.model.identity import normalized_name
 from gary.text.shell_commands import shell_command
-
-if TYPE_CHECKING:
-    from gary.core.client.local_artifacts import LocalArtifacts
-    from gary.protocol.replies.deploy import DeployReply
 
 RETRY_ADVICE = "gary.retry_advice"
 """A command that deploys a temporary file puts its own advice under this key of ``context.meta``.
@@ -177,8 +163,8 @@ def deploy(
     it refuses. --keep-image keeps the old image, and --yes takes the new one. To choose for good, set the service's
     pull_policy to 'missing' or 'always'.
 
-    A note appears only when its cause is new, and the build log only if the build fails. --verbose shows the log, where
-    the deployment is saved, and what the loss of a node does to each service.
+    A note or warning appears only when its cause is new, and the build log only if the build fails. --verbose shows the
+    log, every state of every replica, where the deployment is saved, and what the loss of a node does to each service.
 
     On success the state is 'whole': all replicas are healthy and up to date. See 'gary status --help' for the other
     states.
@@ -186,18 +172,8 @@ def deploy(
     from gary.cli.images.early_connection import connect_early
 
     connection = connect_early(context.with_resource(contextlib.ExitStack()))
-    from gary.cli.deploy.compose_files import ComposeSelection, read_application
-    from gary.cli.deploy.docker_ranges import check_docker_ranges
-    from gary.cli.deploy.skipped_services import check_none_is_deployed
-    from gary.cli.deploy.unsaved_data import with_unsaved_data_warnings
-    from gary.cli.images.drill_builds import with_own_tags
-    from gary.cli.images.local_artifacts import prepare_artifacts
-    from gary.cli.images.moved_tags import deploy_checking_tags, images_to_keep
-    from gary.cli.uploads.deploy_bundle import create_bundle
-    from gary.cli.uploads.left_edits import EditCheck
-    from gary.cli.uploads.payload_spool import PayloadSpool
-    from gary.spec import to_json
-    from gary.spec.domains import declared_domains
+    from gary.cli.deploy.compose_files import ComposeSelection
+    from gary.cli.deploy.deploy_run import DeployOptions, DeployRun
     from gary.spec.limits import NAME
 
     if services and take_over:
@@ -205,83 +181,29 @@ def deploy(
     if file and NAME.fullmatch(str(file)) and not file.exists():
         hint = f"to deploy one service, run: {shell_command('gary deploy --service {}', str(file))}"
         raise BadInput(f"cannot read the Compose file {file}: no such file", hint=hint)
-    secrets = _secret_choices(use_secret or [])
-    named, selected = list(map(normalized_name, services or ())), list[str]()
-    choice = ComposeSelection(([file] if file else []) + (files or []), env_files or (), profiles or (), name, named)
-    found = read_application(
-        dataclasses.replace(choice, uses_proxies=RETRY_ADVICE not in context.meta), client(context)
+    paths, named = ([file] if file else []) + (files or []), list(map(normalized_name, services or ()))
+    is_users_file = RETRY_ADVICE not in context.meta
+    choice = ComposeSelection(paths, env_files or (), profiles or (), name, named, uses_proxies=is_users_file)
+    request: dict[str, object] = {"dry_run": dry_run, "replace": replace, "take_over": take_over, "new_data": new_data}
+    request |= {"use_data": use_data} if use_data else {}
+    request |= {"secrets": _secret_choices(use_secret)} if use_secret else {}
+    flags = {"--replace": replace, "--build": build, "--no-build": build is False}
+    flags |= {"--take-over": take_over, "--no-deps": no_deps, "--allow-pending": allow_pending}
+    options = DeployOptions(
+        choice,
+        request,
+        context.meta.get(RETRY_ADVICE, f"To retry, fix the file and run: {choice.deploy_command(flags)}"),
+        with_deps=not no_deps,
+        build=build,
+        keep_images=keep_images or (),
+        must_fit=not allow_pending,
+        yes=yes,
+        detach=detach,
+        timeout_s=timeout_s,
+        as_json=as_json,
+        is_verbose=verbose,
     )
-    if named:
-        from gary.cli.deploy.selected_services import select
-
-        found, selected = select(found, named, with_deps=not no_deps)
-    else:
-        check_none_is_deployed(found, client(context))
-    check_docker_ranges(found, selected, client(context))
-    found = found if build is False else with_own_tags(found, client(context))
-    kept = images_to_keep(found.spec, keep_images or ())
-    body: dict[str, object] = {"dry_run": dry_run, "replace": replace, "take_over": take_over, "new_data": new_data}
-    body |= {"use_data": use_data} if use_data else {}
-    body |= {"secrets": secrets} if secrets else {}
-    body |= {"services": selected} if selected else {}
-    outcome = "interrupted; the dry run changed nothing" if dry_run else INTERRUPTED_CHANGE
-    warned: list[str] = []
-    with contextlib.ExitStack() as taking_over:
-        with contextlib.ExitStack() as temporary_files:
-            artifacts, app = PayloadSpool(temporary_files), found.spec.name
-            bundle = create_bundle(found, client(context), body, artifacts)
-            edits = EditCheck(client(context), bundle)
-            left_edits, planned = edits.check_planned(), None
-            if take_over:
-                from gary.cli.deploy.take_over import plan_take_over
-
-                planned = plan_take_over(client(context), bundle.spec, body)
-            if planned is not None:
-                planned.show(asks=not (dry_run or yes))
-                kept |= planned.images
-            local_artifacts = prepare_artifacts(
-                found,
-                client(context),
-                artifacts,
-                bundle.blobs,
-                build=build,
-                dry_run=dry_run,
-                kept=kept,
-                connection=connection,
-                is_verbose=verbose,
-            )
-
-            def send(chosen: "LocalArtifacts") -> "DeployReply":
-                chosen = dataclasses.replace(chosen, preview=lambda plan: warned.extend(warn_before_change(plan)))
-                with progress_message(f"deploying {app}"), explain_ctrl_c(outcome, app):
-                    request = {"spec": to_json(bundle.spec), **body, "must_fit": not allow_pending}
-                    return bundle.with_notes(client(context).deploy(request, chosen))
-
-            if planned is not None and not dry_run:
-                taking_over.enter_context(planned.explaining_failure())
-            answer = deploy_checking_tags(send, found, local_artifacts, dry_run=dry_run, yes=yes)
-        answer = with_unsaved_data_warnings({**answer, "left_edits": left_edits} if left_edits else answer, found)
-        answer = {**answer, "services": selected} if selected else answer
-        shown = answer if verbose or dry_run or as_json else bundle.without_known_notes(answer)
-        print_changes(shown, as_json, dry_run=dry_run, warned=warned, with_members=verbose or detach)
-        if not dry_run and not detach:
-            flags = {"--replace": replace, "--build": build, "--no-build": build is False}
-            flags |= {"--take-over": take_over, "--no-deps": no_deps, "--allow-pending": allow_pending}
-            advice = f"To roll back, run: {shell_command('gary rollback {}', app)}"
-            if answer["created"] or planned is not None:
-                advice = context.meta.get(
-                    RETRY_ADVICE, f"To retry, fix the file and run: {choice.deploy_command(flags)}"
-                )
-            wait_and_report(client(context), answer, timeout_s, as_json, advice)
-            edits.check_arrived(answer)
-        else:
-            if not dry_run:
-                wait_for_replication(client(context), answer, timeout_s)
-            warn_about_networks(answer)
-    if not as_json:
-        for service in () if dry_run or answer.get("is_drill") else found.spec.services:
-            print_stdout(*(f"  {service.name} at https://{domain}" for domain in declared_domains(service)))
-        print_host_loss(answer, None if dry_run or detach else client(context), is_verbose=verbose or dry_run)
+    DeployRun(client(context), options).run(connection)
 
 
 def _secret_choices(options: list[str]) -> dict[str, str]:

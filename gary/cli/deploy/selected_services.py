@@ -1,4 +1,4 @@
-"""``gary deploy --service``: choose the services of the file to deploy, and wait only for those."""
+"""Choose the services of the file to deploy, by their profiles and ``--service``, and wait only for those."""
 
 from __future__ import annotations
 
@@ -6,23 +6,30 @@ from collections.abc import Collection, Iterable
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from gary.cli.connection.client import Client
+from gary.cli.connection.client import Client, brief_status
 from gary.cli.exit_codes import BadInput
 from gary.compose import Application
+from gary.model.errors import CommandError, ErrorCode
 from gary.protocol import operations as ops
 from gary.spec import DEFAULT_NETWORK, Service
 from gary.spec.hooks import hooks_of
 from gary.spec.host_data import is_within
 from gary.spec.revisions import revised
 from gary.spec.stops import needed_by, with_needed
+from gary.text.shell_commands import shell_command
 
 if TYPE_CHECKING:
     from gary.protocol.replies.deploy import DeployReply
     from gary.protocol.replies.status import StatusReply
 
 
-def select(application: Application, names: Collection[str], *, with_deps: bool) -> tuple[Application, list[str]]:
-    """Return the part of ``application`` to send, and the services in it to deploy. Raises ``BadInput``."""
+def select(
+    application: Application, names: Collection[str], agent: Client, *, with_deps: bool
+) -> tuple[Application, list[str]]:
+    """Return the part of ``application`` to send, and the services in it to deploy if not all. Raises ``GaryError``."""
+    if not names:
+        _check_none_is_deployed(application, agent)
+        return application, []
     spec, bases = application.spec, {build.service: build.bases for build in application.builds}
     for name in (name for name in names if spec.service(name) is None):
         known = ", ".join(sorted(application.skipped.union(each.name for each in spec.services)))
@@ -46,6 +53,29 @@ def select(application: Application, names: Collection[str], *, with_deps: bool)
     spec = replace(spec, services=services, networks=tuple(each for each in spec.networks if each.name in joined))
     builds = tuple(each for each in application.builds if each.service in built)
     return replace(application, spec=spec, builds=builds), sorted(selected)
+
+
+def _check_none_is_deployed(application: Application, agent: Client) -> None:
+    """Raise ``CommandError`` if a skipped service is deployed, unless it is stopped or a job that has completed.
+
+    Compose leaves such containers running. A deploy replaces the whole application, so it would remove them.
+    """
+    if not application.skipped:
+        return
+    app = application.spec.name
+    try:
+        status = brief_status(agent, app)
+    except CommandError as error:
+        if error.code is not ErrorCode.NOT_FOUND:
+            raise
+        return
+    active = {slot["service"] for slot in status["slots"] if slot.get("job") != "completed"}
+    active -= {service["name"] for service in status["services"] if service["stopped"]}
+    if names := sorted(application.skipped & active):
+        stop = shell_command("gary stop {}", [f"{app}/{name}" for name in names])
+        message = f"cannot deploy {app}: that would remove {', '.join(names)}, whose profile is not active"
+        hint = f"to keep the services, add their --profile; to remove them, first run: {stop}"
+        raise CommandError(ErrorCode.REFUSED, message, hint)
 
 
 def narrowed(agent: Client, deploy: DeployReply, status: StatusReply) -> StatusReply:

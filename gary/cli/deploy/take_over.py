@@ -110,11 +110,14 @@ class TakeOver:
         return [each for each in self.plan["containers"] if each["slot"]]
 
 
-def plan_take_over(agent: Client, spec: Spec, request: Mapping[str, object]) -> TakeOver | None:
-    """Ask the cluster what it would take over. Return None if it has done so before. Raises ``CommandError``."""
+def plan_take_over(agent: Client, spec: Spec, request: Mapping[str, object], *, asks: bool) -> TakeOver | None:
+    """Show what the cluster would take over. Return None if it has done so before. Raises ``CommandError``."""
     with progress_message(f"looking for the containers of {spec.name}"):
         plan = _planned(agent, spec, request)
-    return None if plan is None else TakeOver(agent, spec, request, plan)
+    if plan is None:
+        return None
+    (take_over := TakeOver(agent, spec, request, plan)).show(asks=asks)
+    return take_over
 
 
 def _planned(agent: Client, spec: Spec, request: Mapping[str, object]) -> TakeOverFields | None:

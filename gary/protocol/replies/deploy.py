@@ -99,6 +99,8 @@ class DeployDetails(TypedDict, total=False):
     address_changes: list[str]
     before: EarlierOutcomes
     stops_failing_over: list[str]
+    # The warnings of an update that were already true before it
+    known_warnings: list[str]
     # With ``take_over``. It is None if there is nothing left to take over.
     take_over: TakeOverFields | None
     # Added by the client, except in a rollback

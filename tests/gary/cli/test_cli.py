@@ -331,6 +331,12 @@ def test_version_prints_the_cli_version_without_an_agent(tmp_path: Path) -> None
     assert CliRunner().invoke(app, ["--version"]).stdout == f"gary {__version__}\n"
 
 
+def test_an_update_prints_a_known_warning_only_if_asked(agent, commands, compose_file) -> None:
+    commands.answers = {"deploy": {**DEPLOYED, "warnings": ["old", "new"], "known_warnings": ["old"]}, "status": WHOLE}
+    assert gary(agent, "deploy", compose_file).stderr == "warning: new\n"
+    assert "warning: old\n" in gary(agent, "deploy", compose_file, "--verbose").stderr
+
+
 def test_deploy_prints_the_changes_and_waits_until_the_application_converges(
     agent: AgentDouble, commands: PreparedCommands, compose_file: Path
 ) -> None:

@@ -9,7 +9,7 @@ import pytest
 
 from gary.model.errors import error_in
 from gary.runtime.memory import Behaviour
-from gary.spec import Constraint, Mount, MountType, Partition, Port, Resources, Service, Spec, to_json
+from gary.spec import Constraint, Mount, MountType, Order, Partition, Port, Resources, Service, Spec, to_json
 from simulations.cluster import Cluster
 from tests.simulations.containers.test_jobs import cluster_with, runs, shop
 from tests.simulations.support import app, cluster_of, is_whole, settled
@@ -83,6 +83,19 @@ def test_a_deploy_warns_of_services_that_cannot_fail_over() -> None:
         "db will not move if its host fails: its data is on that host (data)",
         "gpu will not move if its host fails: only n1 matches its placement constraints",
     ]
+
+
+def test_an_update_tells_its_own_warnings_from_those_that_were_true_before() -> None:
+    db = Service("db", "img", mounts=(Mount(MountType.VOLUME, "data", "/data"),), partition=Partition.HOLD)
+    db, cron = replace(db, update=replace(db.update, order=Order.START_FIRST)), Service("cron", "img")
+    cluster = cluster_of(2, 1)
+    first, second = (
+        cluster.answer(cluster.hosts[0], "deploy", {"spec": to_json(Spec("shop", (each, db)))})
+        for each in (cron, replace(cron, partition=Partition.HOLD))
+    )
+    assert [warning.split()[:2] for warning in first["warnings"]] == [["db:", "updates"], ["db", "will"]]
+    assert [warning.split()[:2] for warning in second["warnings"]] == [["cron", "will"], ["db", "will"]]
+    assert second["known_warnings"] == second["warnings"][1:]
 
 
 @pytest.mark.long

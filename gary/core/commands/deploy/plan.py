@@ -120,6 +120,10 @@ def plan_change(
         planned["together"] = together
     _plan_replication(here, State() if state is None else state, spec, command, planned, plan)
     planned["warnings"] += checked.warnings
+    if state is not None and old is not None and old != spec and command.operation is ops.DEPLOY:
+        before = deploy_warnings.failover_warnings(old, max_rooms(here, state))
+        before += deploy_warnings.anonymous_volume_warnings(state, old, ()).values()
+        planned["known_warnings"] = [warning for warning in planned["warnings"] if warning in before]
     return planned
 
 
