@@ -28,6 +28,8 @@ pytestmark = pytest.mark.engine
 
 TIMEOUT_S = 60
 SETTLE_S = 10.0
+ROTATION = "max-file:5 max-size:20m"
+"""Gary's limit for logs that would have none. The table of differences lists it."""
 IN_CI = ("company", "settings", "ipv6", "namespaces", "trusted-range", "vpn", "unhealthy")
 
 
@@ -92,9 +94,10 @@ def fetched(site: Cluster, address: str, port: int, path: str) -> str:
 def facts(site: Cluster, hosts: Sequence[Host], name: str, port: int) -> set[str]:
     ((host, client),), ((server, _),) = (containers(hosts, f"{name}.{service}") for service in ("client", "web"))
     peer = fetched(site, ipv6(server.number), port, "/cgi-bin/peer")
+    logs = host.docker("inspect", "--format", "{{.HostConfig.LogConfig}}", client)
     return {
         *host.docker("exec", client, "sh", "-c", FACTS).splitlines(),
-        f"logs: {host.docker('inspect', '--format', '{{.HostConfig.LogConfig}}', client)}",
+        f"logs: {logs.replace(ROTATION, '')}",
         f"an IPv6 client is served: {peer.startswith('from')}, and known: {ipv6(OUTSIDE) in peer}",
     }
 

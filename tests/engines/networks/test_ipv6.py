@@ -8,12 +8,14 @@ from ipaddress import IPv4Address
 import pytest
 
 from gary.config import DEFAULT_PORT
+from gary.model.ipv6_addresses import PREFIX, ipv6_address
 from tests.engines.agents import AgentError
 from tests.engines.applications import SLEEP
+from tests.engines.engines import IMAGE
 from tests.engines.hosts import Cluster, Host, cluster
 from tests.engines.images.support import fresh_image
 from tests.engines.namespaces import GATEWAY
-from tests.engines.networked import DEPLOY_TIMEOUT_S, PORT, Inside, answering, anywhere, reaches, service
+from tests.engines.networked import DEPLOY_TIMEOUT_S, PORT, Inside, answering, anywhere, reaches, response_to, service
 from tests.engines.requirement import require_btrfs, require_engines
 
 pytestmark = pytest.mark.engine
@@ -80,6 +82,48 @@ def test_hosts_with_only_ipv6_run_an_application_without_settings(pair: Cluster)
     first.agent.stop()
     first.agent.start()
     assert advertised(first) == f"[{ipv6(first)}]:{DEFAULT_PORT}", "a new IPv4 route changes nothing"
+
+
+@pytest.mark.soak
+def test_enable_ipv6_gives_a_way_out_that_is_repaired_and_no_way_in(pair: Cluster) -> None:
+    host, outside = pair.hosts
+    host.engine.settings = {"ip6tables": True, "experimental": True}
+    host.engine.restart()
+    remove_ipv4(host)
+    host.agent.start()
+    outside.docker("run", "--detach", "--network=host", IMAGE, *answering("echo outside"))
+    ports = [{"target": PORT, "published": 8080, "mode": "ingress"}]
+    services = {
+        "web": anywhere(*answering("echo hello")) | {"ports": ports},
+        "side": anywhere(*SLEEP) | {"pid": "service:web"},
+    }
+    web, side = Inside(host, "web/1"), Inside(host, "side/1")
+
+    def deploy(*, has_ipv6: bool) -> None:
+        pair.deploy(host, {"name": "shop", "services": services, "networks": {"default": {"enable_ipv6": has_ipv6}}})
+
+    deploy(has_ipv6=False)
+    assert web.asked(ipv6(outside)) == ""
+    deploy(has_ipv6=True)
+    reaches(pair, side, ipv6(outside), "outside")
+    assert fetched(outside, host, 8080) == "hello"
+
+    host.machine.run(["sh", "-ec", "nft flush ruleset; sysctl net.ipv6.conf.all.forwarding=0"])
+    reaches(pair, side, ipv6(outside), "outside")
+
+    host.machine.run(["ip6tables", "-I", "FORWARD", "-j", "ACCEPT"])  # Docker before 28 would not keep others out.
+    host.machine.run(["ip6tables", "-t", "raw", "-F"])
+    ip(outside, f"route add {PREFIX} via {ipv6(host)}")
+    assert (
+        response_to(host, ipv6_address(web.address), PORT),
+        response_to(outside, ipv6_address(web.address), PORT),
+    ) == ("hello", "")
+
+    side.run("touch", "/kept")
+    host.agent.gary("restart", "shop/web")
+    pair.eventually(lambda: side.run("sh", "-c", "ls /kept; pidof nc") == "/kept\n1\n", DEPLOY_TIMEOUT_S, "it rejoins")
+    deploy(has_ipv6=False)
+    pair.eventually(lambda: web.asked(ipv6(outside)) == "", DEPLOY_TIMEOUT_S, "IPv6 is off")
 
 
 @pytest.mark.soak

@@ -244,6 +244,17 @@ def test_a_repair_restores_the_hosts_rules_that_another_program_has_removed(pair
     assert rules() == before
 
 
+def test_an_isolated_container_does_not_reach_its_host_over_ipv6(pair: Pair) -> None:
+    host, near, wanted = pair.hosts[0], pair.containers[0], pair.wanted()
+    host.place.ip(f"address add fd00::1/64 dev {bridge(wanted.networks[0].id)} nodad")
+    near.ip("address add fd00::2/64 dev eth0 nodad")
+    with host.place.inside(lambda: socket.create_server(("::", 86), family=socket.AF_INET6)):
+        near.connect("fd00::1", 86).close()
+        assert host.agent.apply(replace(wanted, networks=(replace(wanted.networks[0], is_isolated=True),))) == ""
+        with pytest.raises(TimeoutError):
+            near.connect("fd00::1", 86, timeout_s=0.5)
+
+
 @pytest.mark.parametrize("way", ["127.0.0.1", address(1)])
 def test_a_host_reaches_its_own_ports(pair: Pair, way: str) -> None:
     here, far = pair.hosts[0], pair.containers[1]
