@@ -8,6 +8,7 @@ import typer
 
 from gary.cli.deploy.deploy_steps import (
     WAIT_TIMEOUT_S,
+    Message,
     Timeout,
 )
 from gary.cli.exit_codes import BadInput
@@ -26,6 +27,7 @@ Such a file is Gary's own, so its containers do not get the proxies of Docker's 
 @subcommand(
     "gary deploy",
     "gary deploy app.yaml --dry-run",
+    "gary deploy -m 'Fix the checkout'",
     "gary deploy --service db",
     "gary deploy --no-build",
     "gary deploy --take-over",
@@ -148,6 +150,7 @@ def deploy(
             help="Give a duplicate or drill this external secret, although its data has another value; repeatable.",
         ),
     ] = None,
+    message: Message = None,
     yes: Yes = False,
     as_json: AsJson = False,
     verbose: Verbose = False,
@@ -174,6 +177,7 @@ def deploy(
     connection = connect_early(context.with_resource(contextlib.ExitStack()))
     from gary.cli.deploy.compose_files import ComposeSelection
     from gary.cli.deploy.deploy_run import DeployOptions, DeployRun
+    from gary.cli.deploy.release_origin import author
     from gary.spec.limits import NAME
 
     if services and take_over:
@@ -192,6 +196,7 @@ def deploy(
     options = DeployOptions(
         choice,
         request,
+        author(message),
         context.meta.get(RETRY_ADVICE, f"To retry, fix the file and run: {choice.deploy_command(flags)}"),
         with_deps=not no_deps,
         build=build,

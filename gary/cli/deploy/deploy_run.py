@@ -19,6 +19,7 @@ from gary.cli.deploy.deploy_steps import (
     warn_before_change,
 )
 from gary.cli.deploy.docker_ranges import check_docker_ranges
+from gary.cli.deploy.release_origin import checkout
 from gary.cli.deploy.selected_services import select
 from gary.cli.deploy.unsaved_data import with_unsaved_data_warnings
 from gary.cli.images.drill_builds import with_own_tags
@@ -43,10 +44,14 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class DeployOptions:
-    """The command's options. ``request``: those that the agent gets. ``retry_advice``: for a failed first deploy."""
+    """The command's options. ``request``: those that the agent gets. ``retry_advice``: for a failed first deploy.
+
+    ``author``: the user and the message, for the history.
+    """
 
     files: ComposeSelection
     request: Mapping[str, object]
+    author: Mapping[str, object]
     retry_advice: str
     with_deps: bool
     build: bool | None
@@ -75,6 +80,8 @@ class DeployRun:
         self._application = found if options.build is False else with_own_tags(found, agent)
         self._name = found.spec.name
         self._request = {**options.request, **({"services": self._selected} if self._selected else {})}
+        directory = None if options.is_dry_run else options.files.directory
+        self._origin = {**options.author, **(checkout(directory) if directory else {})}  # Before a long build.
         self._warned: list[str] = []
 
     def run(self, connection: socket | None) -> None:
@@ -116,7 +123,7 @@ class DeployRun:
     def _send(self, bundle: DeployBundle, artifacts: LocalArtifacts) -> DeployReply:
         options = self._options
         outcome = "interrupted; the dry run changed nothing" if options.is_dry_run else INTERRUPTED_CHANGE
-        request = {"spec": to_json(bundle.spec), **self._request, "must_fit": options.must_fit}
+        request = {"spec": to_json(bundle.spec), **self._request, **self._origin, "must_fit": options.must_fit}
 
         def send(chosen: LocalArtifacts) -> DeployReply:
             chosen = replace(chosen, preview=lambda plan: self._warned.extend(warn_before_change(plan)))

@@ -87,6 +87,8 @@ def _request_json(agent: AgentDouble, method: str, path: str, body: object = Non
                 "new_data": False,
                 "secrets": None,
                 "under_compose": False,
+                **dict.fromkeys(("user", "message", "commit")),
+                "has_changes": False,
             },
         ),
         ("GET", "/v1/deployments/a%20b", None, "status", {"app": "a b", "brief": False}),
