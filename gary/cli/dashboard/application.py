@@ -308,7 +308,8 @@ def _history(data: PageData, app: str, offered: Iterable[ActionRow]) -> Node:
         changes = lines(f"{change['service']}: {change['detail'] or change['action']}" for change in each["changes"])
         rollback = rollbacks.get(each["generation"])
         action = tag("span.whole", each["action"] or "change")
-        what, by = lines([action, *(tag("samp", line) for line in release_lines(each))]), lines(author_lines(each))
+        what = lines([action, *(tag("samp", line) for line in release_lines(each))])
+        by = lines(tag("span.whole", line) for line in author_lines(each))
         return [str(each["generation"]), local_time(each["at"]), what, by, badge(each["outcome"]), changes, rollback]
 
     if (answer := data.call(ops.HISTORY, app=app)) is None:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from gary.cli.dashboard.elements import Element, Node, badge, lines, note, tag
 from gary.cli.output.cells import cell, local_time
-from gary.model.identity import Slot, slot_order
+from gary.model.identity import Slot, service_of, slot_order
 
 if TYPE_CHECKING:
     from gary.protocol.replies.events import OutageRow, SpanRow, TimelineReply
@@ -93,15 +93,17 @@ def _described(span: SpanRow) -> str:
 
 
 def sentences(reply: TimelineReply, axis: Axis) -> list[Node]:
-    """Return a sentence for each outage and for each replica that was lost with its host, the latest first."""
+    """Return a sentence for each outage and for each other loss of a replica's host, the latest first."""
     found: list[tuple[float, Node]] = [
         (each["at"], tag("span", badge(each["state"]), f" {local_time(each['at'])}: ", tag("samp", each["message"])))
         for each in filter(axis.reaches, reply["outages"])
     ]
     none = None if found else note("No service was down in this time.")
+    told = {(each["service"], each["at"]) for each in reply["outages"]}
     for slot, spans in reply["slots"].items():
         for before, lost in zip([None, *spans], spans, strict=False):
-            if lost["is_lost"] and axis.reaches(lost) and not (before and before["is_lost"]):
+            is_new = not (before and before["is_lost"]) and (service_of(slot), lost["at"]) not in told
+            if lost["is_lost"] and is_new and axis.reaches(lost):
                 found.append((lost["at"], f"{local_time(lost['at'])}: {slot} was lost with {_then(lost, spans)}"))
     found.sort(key=lambda each: -each[0])
     more = note(f"{len(found) - SENTENCES_MAX} earlier ones are not shown.") if found[SENTENCES_MAX:] else None

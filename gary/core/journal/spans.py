@@ -90,7 +90,9 @@ def _track(slot: Slot, entries: Sequence[Entry], away: Sequence[Absence]) -> lis
         over = Span(absence.host, absence.health, absence.start_s, end_s, absence.cause, True, is_lost)
         if slot in absence.slots and not (times and times[0] < end_s) and not spans:  # Its last entries are lost.
             spans = [over]
-        spans = list(_overlaid(spans, replace(over, precedes_outage=absence.precedes_outage)))
+        first = bisect_left(spans, over.start_s, key=lambda span: span.end_s)
+        last = bisect_left(spans, end_s, key=lambda span: span.start_s)
+        spans[first:last] = _overlaid(spans[first:last], replace(over, precedes_outage=absence.precedes_outage))
     for each in entries:
         if each.event.kind == EXIT:
             _apply_exit(spans, each.event.at_s, _cause(slot, each))
@@ -144,7 +146,11 @@ def _joined(spans: Sequence[Span]) -> Iterator[Span]:
     """Yield ``spans`` with those as one that differ only in their times."""
     last = None
     for span in spans:
-        if last is not None and replace(last, start_s=last.end_s, end_s=span.end_s) == span:
+        if (
+            last is not None
+            and last.cause == span.cause
+            and replace(last, start_s=last.end_s, end_s=span.end_s) == span
+        ):
             last = replace(last, end_s=span.end_s)
             continue
         if last is not None:

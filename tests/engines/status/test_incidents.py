@@ -102,9 +102,8 @@ def test_the_events_and_the_dashboard_explain_a_night_after_its_hosts_are_gone(h
     hosts.eventually(lambda: "site/1" in hosts.running([survivor])[survivor.name], WITHIN_S, "the site has moved")
 
     events = survivor.agent.run("events").output
-    print(events)
     for pattern in (*expected, f"node {home.name} is dead", f"{rebooted.name}  agent: the host has restarted"):
-        assert re.search(pattern, events), pattern
+        assert re.search(pattern, events), f"no {pattern!r} in:\n{events}"
     assert len(re.findall("exit  shop/site/1: the container exited with code 3", events)) == 1
 
     with serving(Agents([Client(survivor.agent.socket, tmp_path / "key")])) as url, chromium() as browser:
@@ -112,7 +111,7 @@ def test_the_events_and_the_dashboard_explain_a_night_after_its_hosts_are_gone(h
         browser.driver.get(f"{url}#/app/shop/site/last=day")
         for text, selector in (
             ("ran out of memory", ".outages"),
-            (f"db/1 was lost with {home.name}; healthy on {successor.name}", ".outages"),
+            (f" s: the host {home.name} was lost", ".outages"),
             (f"host {survivor.name} CPU", ".usage"),
             ("The last backup was made", "[data-key=Backups]"),
             ("failover", "[aria-label=Data]"),
@@ -120,11 +119,8 @@ def test_the_events_and_the_dashboard_explain_a_night_after_its_hosts_are_gone(h
             ("site/1 ready", "div[aria-label=Logs]"),
         ):
             browser.wait_for(text, selector)
-        assert re.findall(r"\d\d:\d\d:\d\d\.\d{3} site/1 (\w+)", browser.text(".console"))[-3:] == [
-            "out",
-            "err",
-            "ready",
-        ]
+        lines = re.findall(r"\d\d:\d\d:\d\d\.\d{3} site/1 (out|err|ready)", browser.text(".console"))
+        assert lines[-3:] == ["out", "err", "ready"]
         browser.save(Path(os.environ.get(KEEP_LOGS, tmp_path)) / "night.png", 4000)
         assert browser.too_narrow() == []
         for page, text in (("", "If a host dies"), ("what-if", "Hosts"), (f"what-if/node/{survivor.name}", "shop/")):

@@ -7,6 +7,10 @@ from dataclasses import dataclass, replace
 
 import pytest
 
+from gary.core.io.effects import Event
+from gary.core.io.journal_entries import Entry, encode_entry
+from gary.core.messaging.messages import JournalEntries
+from gary.protocol import operations as ops
 from gary.runtime.base import ContainerState, Health
 from gary.runtime.memory import Behaviour
 from gary.spec import Healthcheck, RestartCondition, RestartPolicy, Service, Spec
@@ -251,6 +255,21 @@ def test_only_members_have_a_journal_and_it_goes_with_the_application():
     cluster.answer(next(host for host in cluster.hosts if host.agent.deployments), "remove", {"app": "shop"})
     cluster.run(20.0)
     assert [list(host.journals) for host in cluster.hosts] == [[""]] * 4
+
+
+def test_a_node_that_is_no_member_can_neither_read_nor_write_a_journal():
+    cluster = settled(cluster_of(4, 1), app(1))
+    (outsider,) = (host.agent.here for host in cluster.hosts if not host.agent.deployments)
+    member = next(host for host in cluster.hosts if host.agent.deployments)
+    (id,) = member.agent.deployments
+    forged = Entry(outsider.node, "other", Event(WALL_S, "deploy", "forged"), 1, WALL_S)
+    message = JournalEntries(id, {}, {outsider.node: 1}, {outsider.node: [encode_entry(1, forged)]})
+    outsider.outbox.send(member.node, message)
+    reply = outsider.tasks.call(member.node, ops.LOCAL_EVENTS, {"marks": {id: {}, "": {}}}, 5.0)
+    cluster.act(cluster.host_of(outsider.node), lambda agent, now: agent.here.take_effects())
+    cluster.run(2.0)
+    assert [part["deployment"] for part in reply.result()["parts"]] == [""]
+    assert "forged" not in str(events(cluster))
 
 
 def test_a_host_gets_its_own_entries_back_and_idle_hosts_save_and_send_none():
