@@ -473,6 +473,7 @@ DEPLOY: Operation[deploy.DeployReply] = Operation(
     *_CHANGE,
     *_RELEASE,
     Field("take_over", flag, False),
+    Field("must_fit", flag, False),
     Field("under_compose", flag, False),
     _SERVICES,
     _USE_DATA,

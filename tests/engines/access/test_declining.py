@@ -47,9 +47,9 @@ def test_an_application_from_another_node_reads_nothing_of_others_on_a_host_that
 
     in_parallel(plant, (default, strict))
     with pytest.raises(GaryCommandError, match=f"cannot run on {strict.name}: the node declines foreign-resources"):
-        hosts.deploy(outsider, reader(strict), "--detach")
+        hosts.deploy(outsider, reader(strict), "--detach", "--allow-pending")
     hosts.deploy(outsider, reader(default), "--detach")
-    hosts.deploy(outsider, reader(strict), "--detach", "--new-data")
+    hosts.deploy(outsider, reader(strict), "--detach", "--new-data", "--allow-pending")
 
     hosts.eventually(lambda: len(default.running()) == len(ATTEMPTS) + 2, SETTLED_WITHIN_S, "all run by default")
     for name, (command, _) in ATTEMPTS.items():
@@ -61,7 +61,8 @@ def test_an_application_from_another_node_reads_nothing_of_others_on_a_host_that
         return all(f"declines {kind}" in reasons.get(f"{name}/1", "") for name, (_, kind) in ATTEMPTS.items())
 
     hosts.eventually_each_once(["db/1", "plain/1"], SETTLED_WITHIN_S, "only harmless services run", on=[strict])
-    hosts.deploy(outsider, reader(strict), "--detach")  # This deploy asks the new member's engine for the image.
+    # This deploy asks the new member's engine for the image.
+    hosts.deploy(outsider, reader(strict), "--detach", "--allow-pending")
     hosts.eventually(are_declined, SETTLED_WITHIN_S, "the status gives the reason for each attempt")
     assert sorted(each.slot for each in strict.engine.containers(running=False)) == ["db/1", "plain/1"]
     everything = "cat /proc/[0-9]*/cmdline; grep -rs value /run /data /tmp /etc /dev/shm; true"

@@ -29,7 +29,7 @@ pytestmark = pytest.mark.engine
 TIMEOUT_S = 60
 SETTLE_S = 10.0
 ROTATION = "max-file:5 max-size:20m"
-"""Gary's limit for logs that would have none. The table of differences lists it."""
+"""Gary's limit for logs that would have none. ``docs/differences.md`` lists it."""
 IN_CI = ("company", "settings", "ipv6", "namespaces", "trusted-range", "vpn", "unhealthy")
 
 

@@ -117,7 +117,8 @@ def test_a_node_runs_only_allowed_and_supported_services_and_reports_why(shared_
         "sandboxed": plain | {"runtime": "absent"},
     }
     reasons = ("declines engine-socket", "not linux/mips64le", "has no runtime named absent")
-    warnings = str(shared_hosts.deploy(host, {"name": "mixed", "services": services}, "--detach")["warnings"])
+    file = {"name": "mixed", "services": services}
+    warnings = str(shared_hosts.deploy(host, file, "--detach", "--allow-pending")["warnings"])
     assert all(reason in warnings for reason in reasons), warnings
 
     def shows_all_reasons() -> bool:
