@@ -62,6 +62,6 @@ def test_a_host_that_is_down_may_be_the_one_that_fits():
 )
 def test_a_failing_container_is_taken_over_only_once_the_file_says_how(state, cause, fix):
     cluster, db = cluster_of(2, 1), Service("db", image="db")
-    cluster.hosts[1].others.containers += [composed("web", **{state: True}), composed("db")]
+    cluster.hosts[1].projects.containers += [composed("web", **{state: True}), composed("db")]
     assert cause in refusal(cluster, shop(WEB, db), take_over=True)
     assert deploy(cluster, shop(replace(WEB, **fix), db), take_over=True)["take_over"]
