@@ -32,6 +32,8 @@ MERGE_INTERVAL_S: Final = 86_400.0
 LISTED_REPEATS: Final = 3
 REPEATS_S: Final = 3600.0
 """An event that repeats is stored ``LISTED_REPEATS`` times. After that, one entry counts the repeats of this period."""
+AUDITED: Final = frozenset({"order", "exec", "cp", "port-forward", "run", "grant"})
+"""The kinds of events that record what a user has done. Each keeps its own time."""
 SUBJECTS_MAX: Final = 256
 """How many slots are watched for repeats."""
 
@@ -95,7 +97,7 @@ class Journal:
                 del self._repeats[next(iter(self._repeats))]
         entry = Entry(author_of(self.stream), node_name, event, 1, event.at_s)
         streak, last = self._repeats[event.slot].get(event.kind, (0, entry))
-        streak = streak + 1 if replace(last.event, at_s=event.at_s) == event else 1
+        streak = streak + 1 if replace(last.event, at_s=event.at_s) == event and event.kind not in AUDITED else 1
         if streak > LISTED_REPEATS and 0 <= event.at_s - last.event.at_s < REPEATS_S:
             entry = replace(last, count=last.count + 1, last_s=event.at_s)
         self._repeats[event.slot][event.kind] = streak, entry

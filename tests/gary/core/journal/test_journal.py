@@ -63,6 +63,11 @@ def test_repeats_are_counted_for_an_hour_unless_the_state_changes_between_them()
     assert len(read(journal_of(flapping))) == 140
 
 
+def test_each_access_by_a_user_keeps_its_time():
+    events = [Event(NOW_S + second, "exec", "a key ran a command", slot="web/1") for second in range(10)]
+    assert [entry.event for entry in read(journal_of(events))] == events
+
+
 def test_a_crash_loop_pushes_out_only_its_own_history_and_the_timeline_does_not_guess_it():
     quiet = [state(NOW_S, "db/1", "down"), state(NOW_S + 5, "db/1", "healthy"), Event(NOW_S, "replication", "lost 3 s")]
     loop = [state(NOW_S + number, "web/1", ("down", "healthy")[number % 2]) for number in range(1000)]
