@@ -75,6 +75,7 @@ def _describe(here: CommandedNode, member: Member, problems: list[ProblemRow]) -
     advertisement = here.swim.advertisement(member.node)
     evidence = here.swim.evidence(member.node)
     missed_by = () if evidence is None else evidence.observers
+    published = profile.room.ports - {(profile.tunnel_port, "udp")} if profile else frozenset()
     return {
         "node": member.node,
         "name": here.cluster.display_name(member.node),
@@ -98,7 +99,7 @@ def _describe(here: CommandedNode, member: Member, problems: list[ProblemRow]) -
         "memory_reserved_bytes": used.memory_bytes,
         "measured_memory": _measured(room.memory) if room and room.memory else None,
         "private_networks": profile is not None and profile.tunnel_port > 0,
-        "host_ports": [] if room is None else [f"{port}/{protocol}" for port, protocol in sorted(room.ports)],
+        "host_ports": [f"{port}/{protocol}" for port, protocol in sorted(published)],
         "deployments": 0 if advertisement is None else len(advertisement.names),
         "platform": known.abilities.platform,
         "emulates": list(known.abilities.emulates),
