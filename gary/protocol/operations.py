@@ -672,7 +672,12 @@ END_RUN: Operation[containers.EndRunReply] = Operation(
 # Moves of data
 
 RELEASE: Operation[volumes.ReleaseReply] = Operation(
-    "release", {_ADMIN: "volumes.release_data:unbind"}, f"{_POST}/release", _SLOT, Field("to", text(64), "")
+    "release",
+    {_ADMIN: "volumes.release_data:unbind"},
+    f"{_POST}/release",
+    _SLOT,
+    Field("to", text(64), ""),
+    Field("empty", flag, False),
 )
 _ACCEPT = (_SLOT, Field("empty", flag, False))
 ACCEPT: Operation[volumes.AcceptReply] = Operation(

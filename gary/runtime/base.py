@@ -120,6 +120,7 @@ class Container:
     - ``started_at_s``, ``finished_at_s``: Unix time on the runtime's clock, or 0 for never. Compare only times of the
       same container. ``id`` and ``started_at_s`` together identify one run.
     - ``anonymous_volumes``: the names of the anonymous volumes that the container can write to.
+    - ``anonymous_targets``: the paths at which it has them, if the runtime knows those.
     - ``has_helper_volume``: one of its volumes, which may be one that its image declares, is in replicated storage.
     - ``warning``: a requested setting that is not in effect, such as a limit that the kernel cannot enforce.
     - ``is_paused``: the processes are frozen, as by ``docker pause``. ``state`` stays ``RUNNING``, and ``health`` keeps
@@ -157,6 +158,7 @@ class Container:
     network_owner: str = ""
     networks: tuple[str, ...] | None = None
     signalled_at_s: float = field(default=0.0, compare=False)
+    anonymous_targets: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -305,6 +305,7 @@ class MemoryEngine:
             request.labels,
             ContainerState.CREATED,
             anonymous_volumes=volumes,
+            anonymous_targets=tuple(volume.partition(":")[2] for volume in volumes),
             exposed=exposed,
             hostname=hostname,
             network_owner=max(

@@ -42,11 +42,13 @@ class TakeOver:
     def show(self, *, asks: bool) -> None:
         """Print the plan. Raises ``CommandError`` if it ``asks`` and the user declines."""
         running = _running(self.plan)
-        stop = f"Stop {', '.join(running)}, in that order." if running else "Compose's containers are already stopped."
+        order = ", in that order" if len(running) > 1 else ""
+        stop = f"Stop {', '.join(running)}{order}." if running else "Compose's containers are already stopped."
+        they_are, them = ("It is", "it") if len(running) == 1 else ("They are", "them")
         lines = [
             f"Take over {self.spec.name} from Docker Compose on {self.plan['node_name']}:",
             "  1. Prepare the networks and containers, with the images that Compose uses now.",
-            f"  2. {stop} They are kept, and a reboot does not start them.",
+            f"  2. {stop} {they_are} kept, and a reboot does not start {them}.",
             "  3. Start the services on that host:",
         ]
         for container in reversed(self._replaced()):

@@ -31,7 +31,8 @@ def release(
     """Start a replica on another host, WITHOUT its data.
 
     A replica with a volume runs only on the host that has its data, and is 'held' while that host is down. After a
-    release it starts EMPTY on another host, or with data that you have copied there. No data is copied or deleted.
+    release it starts EMPTY on another host, or with data that you have copied there. No data is copied or deleted. If a
+    move has left an old copy on a host that is up, choose the host with --to.
 
     The replica does not return to its old data when the old host comes back. If that host is only down temporarily, do
     not release the replica: it resumes there automatically.
@@ -41,7 +42,7 @@ def release(
     app, name = split_slot(slot)
     if not (yes or as_json):
         confirm(_question(f"{app}/{name}", to))
-    answer = client(context).call(ops.RELEASE, app=app, slot=name, **({"to": to} if to else {}))
+    answer = client(context).call(ops.RELEASE, app=app, slot=name, **({"to": to} if to else {"empty": True}))
     if as_json:
         print_json(answer)
         return
@@ -53,5 +54,5 @@ def release(
 
 
 def _question(slot: str, to: str) -> str:
-    where = f"on {to}, unless you have copied its data there" if to else "on another host"
+    where = f"on {to}, unless that host has a copy of its data" if to else "on another host"
     return f"{slot} will start EMPTY {where}. It will not return to its old data when that host is back. Release it?"

@@ -138,9 +138,9 @@ class Networking:
         self._revision = 0
         """How many times the desired configuration has been computed."""
         self._applied_revision = 0
+        """How many of those configurations have been applied, or needed no change."""
         self._announcing: set[DeploymentId] = set()
         """The deployments whose containers begin to drain once the next revision is applied."""
-        """How many of those configurations have been applied, or needed no change."""
         self._has_applied = self._stays_ready = False
         self._is_due = False
         self._is_busy = False

@@ -510,6 +510,7 @@ class Summary:
             finished_at_s=detail.finished_at_s,
             ports=self.ports,
             anonymous_volumes=tuple(name for _, name in detail.anonymous_volumes),
+            anonymous_targets=tuple(target for target, _ in detail.anonymous_volumes),
             has_helper_volume=detail.has_helper_volume,
             warning=detail.warning,
             is_paused=self.is_paused,

@@ -89,6 +89,7 @@ def _request_json(agent: AgentDouble, method: str, path: str, body: object = Non
                 "under_compose": False,
                 **dict.fromkeys(("user", "message", "commit")),
                 "has_changes": False,
+                "must_fit": False,
             },
         ),
         ("GET", "/v1/deployments/a%20b", None, "status", {"app": "a b", "brief": False}),
@@ -115,7 +116,7 @@ def _request_json(agent: AgentDouble, method: str, path: str, body: object = Non
             "/v1/deployments/app/release",
             {"slot": "web/1"},
             "release",
-            {"app": "app", "slot": "web/1", "to": ""},
+            {"app": "app", "slot": "web/1", "to": "", "empty": False},
         ),
         ("GET", "/v1/deployments/~0f/holders", None, "holders", {"app": "~0f"}),
         (

@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from gary.model.errors import CommandError
-from gary.spec import Dependency, Network, Partition, Service, Spec, to_json
+from gary.spec import Dependency, Mount, MountType, Network, Partition, Service, Spec, to_json
 from gary.spec.caches import as_cache
 from gary.spec.host_data import EMPTY
 from tests.simulations.access.test_external_secrets import FILE, NAME, put
@@ -53,6 +53,15 @@ class Site:
 
     def deploy(self, *services, **flags):
         return self.cluster.deploy(self.other, Spec("shop", services), **flags)
+
+
+@pytest.mark.parametrize(("directory", "is_refused"), [("/store", True), ("/data", False)])
+def test_an_unsaved_redis_keeps_its_container_unless_it_will_save_into_its_anonymous_volume(directory, is_refused):
+    redis = replace(REDIS, working_dir=directory, mounts=(Mount(MountType.VOLUME, "", "/data"),))
+    site = Site(redis)
+    site.cluster.run(5.0)
+    edited = to_json(Spec("shop", (replace(redis, environment=EDIT),)))
+    assert ("Redis in /store" in str(site.cluster.command(site.other, "deploy", {"spec": edited}).error)) is is_refused
 
 
 @pytest.mark.parametrize("how", ["kill", "shut_down"])

@@ -101,6 +101,18 @@ def test_a_service_moves_with_its_data_and_back(spec: Spec) -> None:
     assert it.target.data.set_aside == list(before.values())
 
 
+@pytest.mark.parametrize("spec", [DATABASE, long(BARE)], ids=["named", "anonymous"])
+def test_a_release_that_is_meant_to_start_empty_is_refused_beside_the_copy_that_a_move_has_left(spec: Spec) -> None:
+    it = Moving(spec)
+    it.begin()
+    it.ends_on(it.target)
+    it.cluster.kill(it.target)
+    it.cluster.run(30.0)
+    asked = {"app": "shop", "slot": "web/1", "empty": True}
+    assert f"it could start on {it.source.name}" in str(it.cluster.command(it.other, "release", asked).error)
+    assert it.cluster.answer(it.other, "release", {**asked, "to": it.source.name})["to"] == it.source.name
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("is_cancelled", [False, True])
 def test_volumes_are_protected_from_a_prune_until_they_have_a_container_again(is_cancelled: bool) -> None:

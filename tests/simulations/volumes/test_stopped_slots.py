@@ -159,3 +159,11 @@ def test_the_host_leaves_only_if_the_data_is_abandoned() -> None:
     shop.cluster.answer(shop.home, "leave", {"abandon_data": True})
     shop.run("start")
     assert len(shop.hosts()) == 1
+
+
+def test_a_deploy_that_renames_a_service_says_that_its_written_anonymous_volumes_stay() -> None:
+    cluster = settled(cluster_of(2, 1), Spec("shop", (*SHOP.services, Service("other", "img"))))
+    cluster.run(10.0)
+    renamed = Spec("shop", (replace(SHOP.services[0], name="site"), Service("other", "img")))
+    (note,) = cluster.answer(cluster.hosts[0], "deploy", {"spec": to_json(renamed), "dry_run": True})["notes"]
+    assert note.startswith(f"the anonymous volumes of web/1 stay on {cluster.running()['web/1'][0]};")

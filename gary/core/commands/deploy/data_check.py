@@ -47,6 +47,7 @@ def add_data_consequences(here: CommandedNode, state: State, spec: Spec, planned
     """Add notes and warnings to ``planned``, and return the services that data without a writer keeps on its host."""
     if not _has_data(after := _state_with(here, state, spec)):
         return set()
+    planned["notes"] += _notes_on_left_volumes(here, state, spec)
     for id, group in replicated_groups(after).items():
         before, entry = replicated_groups(state).get(id), state.data.group_entries.get(id)
         if before is None or entry is None or can_continue(after, group, before.sources):
@@ -57,6 +58,18 @@ def add_data_consequences(here: CommandedNode, state: State, spec: Spec, planned
     bound = {service_of(slot): reason for slot, reason in reasons if reason}
     planned["warnings"] += [f"{name} waits for its host if that is lost: {reason}" for name, reason in bound.items()]
     return set(bound)
+
+
+def _notes_on_left_volumes(here: CommandedNode, state: State, spec: Spec) -> list[str]:
+    """A service that is removed while another is added may have been renamed, and anonymous volumes do not follow."""
+    names = {service.name for service in spec.services}
+    removed = state.services.keys() - names if names - state.services.keys() else ()
+    homes = data_nodes(state, (slot for slot in sorted(state.data.adopted) if service_of(slot) in removed))
+    return [
+        f"the anonymous volumes of {slot} stay on {here.cluster.display_name(node)}; only a service named "
+        f"{service_of(slot)} gets them again"
+        for slot, node in homes.items()
+    ]
 
 
 def _state_with(here: CommandedNode, state: State, spec: Spec) -> State:

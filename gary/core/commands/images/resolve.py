@@ -235,7 +235,8 @@ class _Resolution:
                     self.declared[service] = known.volumes
             edition = {"edition": pin.identity} if resolved.has_moved else {}
             self._services[service] = {"pin": pin_to_json(pin), **edition}
-            if self._context.is_dry_run and resolved.source:
+            deployed = self._state.services.get(service)
+            if self._context.is_dry_run and resolved.source and (deployed and deployed.pin) != pin:
                 self._notes.add(f"{name} now resolves to {pin.identity} ({resolved.source})")
             if name in self._client_images and pin.origin is not Origin.PUBLIC and not resolved.pulls:
                 ids = {variant.id for variant in self._client_images[name].variants if variant.id}

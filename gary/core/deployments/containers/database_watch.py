@@ -103,8 +103,8 @@ def _keeps_container(state: State, stated: Promise) -> bool:
 
 
 def _by_command(service: Service, container: Container) -> tuple[Database, ...]:
-    """The paths of the image's volumes are unknown here, so any of those may have the data."""
-    if container.anonymous_volumes or container.has_helper_volume:
+    """A volume whose path is unknown may have the data."""
+    if container.has_helper_volume or (container.anonymous_volumes and not container.anonymous_targets):
         return ()
-    targets = [mount.target for mount in service.mounts if not mount.read_only]
+    targets = [*(mount.target for mount in service.mounts if not mount.read_only), *container.anonymous_targets]
     return unsaved_redis(service, source_of(service.image), targets, container.command)
