@@ -65,6 +65,7 @@ class JournalFiles:
     def _replace(self, path: Path, chunks: tuple[bytes, ...]) -> None:
         self._directory.mkdir(mode=0o700, exist_ok=True)
         new = self._directory / "unfinished"
+        new.touch(mode=0o600)
         with new.open("wb") as file:
             file.writelines(chunks)
             if path.exists():  # A power loss must not cost the earlier entries too.

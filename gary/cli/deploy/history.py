@@ -22,8 +22,8 @@ def history(
             max=999_999_999,
             metavar="GENERATION",
             help=(
-                "Print the configuration of the current or a kept generation, without secrets. A key with the role "
-                "view sees no variables or commands either."
+                "Print the configuration of the current or a kept generation, without the values of its 'secrets'. "
+                "It shows variables and commands, also passwords in them, except to a key with the role view."
             ),
         ),
     ] = None,

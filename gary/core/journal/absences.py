@@ -89,7 +89,9 @@ def _without_restart(reports: Sequence[Entry], losses: Sequence[Entry], end_s: f
     first, host = reports[0], reports[0].event.host
     isolation = _isolation(first.event.host_id, first, losses)
     is_cut_off = isolation[1] > 0 and isolation > _isolation(first.node, first, losses)
-    for absence in _as_reported(reports, end_s, f"the host {host} was cut off from the others"):
+    if is_cut_off:  # Its tunnel may answer again before its agent does.
+        reports = [each for each in reports if each.event.state == Presence.LOST]
+    for absence in _as_reported(reports, end_s, f"the host {host} was cut off from the others") if reports else ():
         yield absence if is_cut_off else _as_unknown(absence, f"the agent on {host} did not answer")
 
 

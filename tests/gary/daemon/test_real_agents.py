@@ -151,7 +151,8 @@ def _api_responses(agent: RealAgent) -> dict[str, bytes]:
     found = {}
     for target in [*(route.path for route in ROUTES if route.method == "GET"), "/metrics"]:
         connection = UnixConnection(agent.client.socket_path, 10.0)
-        query = {"logs": "?tail=100", "snapshots": "?slot=web"}.get(kind := target.rpartition("/")[2], "")
+        queries = {"logs": "?tail=100", "snapshots": "?slot=web", "config": "?generation=1"}
+        query = queries.get(kind := target.rpartition("/")[2], "")
         connection.request("GET", target.replace("{app}", "shop").replace("{node}", agent.directory.name) + query)
         with connection.getresponse() as response:
             assert response.status == {"network": 409, "secret": 409, "snapshots": 404}.get(kind, 200), target

@@ -9,6 +9,7 @@ import pytest
 
 from gary.core.io.effects import Event
 from gary.core.io.journal_entries import Entry, encode_entry
+from gary.core.journal.absences import absences
 from gary.core.messaging.messages import JournalEntries
 from gary.protocol import operations as ops
 from gary.runtime.base import ContainerState, Health
@@ -180,6 +181,40 @@ def test_the_time_without_an_agent_is_unknown_and_not_healthy():
     ]
 
 
+def test_a_container_that_is_removed_by_hand_is_the_cause_of_its_outage():
+    cluster = settled(cluster_of(1, 1), app(1))
+    cluster.run(5.0)
+    host, container = container_of(cluster, "web/1")
+    host.engine.vanish(container.id)
+    cluster.driver.engine_changed(host)
+    cluster.run(20.0)
+    assert outages(cluster) == [("down", "web/1 on n0: the container was removed outside Gary, with its logs")]
+
+
+def test_a_restart_after_a_failed_health_check_is_logged():
+    cluster = settled(cluster_of(1, 1), SHOP)
+    host, container = container_of(cluster, "site/1")
+    host.engine.set_health(container.id, Health.UNHEALTHY)
+    cluster.driver.engine_changed(host)
+    cluster.run(30.0)
+    assert [each["message"] for each in events(cluster) if each["kind"] == "container"] == [
+        "stopped the container, because its health check failed"
+    ]
+
+
+def test_a_host_was_cut_off_although_its_tunnel_answers_again_before_its_agent():
+    def report(node, at_s, state, about):
+        return Entry(node, node, Event(at_s, "member", "", "shop", "", state, about, ("web/1",), about), 1, at_s)
+
+    losses = [report(node, 10.0, "lost", about) for node, about in ("ba", "ca", "ab", "ac")]
+    returns = [report("b", 34.0, "unwatched", "a"), report("c", 35.0, "back", "a")]
+    late = [report("b", 35.2, "unwatched", "a"), report("b", 36.0, "back", "a")]
+    found = absences([*losses, *returns, *late])["a"]
+    assert [(it.health, it.end_s, it.cause) for it in found] == [
+        ("down", 35.0, "the host a was cut off from the others")
+    ]
+
+
 def test_a_single_host_remembers_its_power_loss_without_claiming_to_know_its_time():
     cluster = settled(cluster_of(1, 1), app(1))
     cluster.run(5.0)
@@ -255,6 +290,8 @@ def test_only_members_have_a_journal_and_it_goes_with_the_application():
     cluster.answer(next(host for host in cluster.hosts if host.agent.deployments), "remove", {"app": "shop"})
     cluster.run(20.0)
     assert [list(host.journals) for host in cluster.hosts] == [[""]] * 4
+    left = (each for host in cluster.hosts for each in events(cluster, "", host) if each["deployment"] == "shop")
+    assert {each["kind"] for each in left} == {"removed"}
 
 
 def test_a_node_that_is_no_member_can_neither_read_nor_write_a_journal():

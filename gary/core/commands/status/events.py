@@ -86,11 +86,16 @@ def _spans(here: CommandedNode, deployment: Deployment, journals: Mapping[str, l
 
 
 def _unfiled(here: CommandedNode) -> list[Event]:
-    """Return this agent's events about deployments that it has no journal of, or had left before it got a new one."""
-    filed, found = {"", *(each.name for each in here.deployments.values())}, []
-    for event in reversed(here.events.past):
+    """Return this agent's events about deployments that it has no journal of, or had left before it got a new one.
+
+    A removal is the last that is shown of a deployment's earlier events.
+    """
+    filed, removed, found = {"", *(each.name for each in here.deployments.values())}, set[str](), []
+    for event in (each for each in reversed(here.events.past) if each.deployment not in removed):
         if event.kind in ENDINGS:
             filed.discard(event.deployment)
+        if event.kind == "removed":
+            removed.add(event.deployment)
         if event.deployment not in filed:
             found.append(event)
     return found[::-1]
