@@ -165,10 +165,9 @@ def wait_and_report(
         from gary.core.client.image_volumes import anonymous_data_warning, database_warning
 
         planned = {row["service"] for row in answer["host_loss"]}
-        for service in (each for each in status.get("bound_by_anonymous_volumes", ()) if each not in planned):
-            print_stderr(f"warning: {anonymous_data_warning(service)}")
-        for service in (each for each in status.get("bound_by_databases", ()) if each not in planned):
-            print_stderr(f"warning: {database_warning(service)}")
+        warnings = {each: anonymous_data_warning(each) for each in status.get("bound_by_anonymous_volumes", ())}
+        warnings |= {each: database_warning(each) for each in status.get("bound_by_databases", ())}
+        print_stderr(*(f"warning: {warning}" for service, warning in warnings.items() if service not in planned))
     healthy = sum(service["healthy"] for service in status["services"])
     completed = sum(slot.get("job") == "completed" for slot in status["slots"])
     scheduled = sum(slot["reason_code"] == ReasonCode.SCHEDULED for slot in status["slots"])

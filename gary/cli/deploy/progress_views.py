@@ -144,10 +144,10 @@ def _activity(rows: Sequence[SlotRow], *, is_watched: bool) -> str:
     done = {row["slot"]: row["state"] for row in rows if _is_done(row)}
     count = f"{len(done)} of {len(slots)} {next(iter(done.values()), 'ready')}"
     others = [row for row in rows if not _is_done(row)]
-    if not others:
-        return f"{count}; watching the new version" if is_watched else count
-    first = min(others, key=lambda row: (not _has_failed(row), _is_waiting_its_turn(row)))
-    return f"{count}; {slot_line(first)}"
+    if is_watched and done and all(map(_is_waiting_its_turn, others)):
+        return f"{count}; watching the new version"
+    first = min(others, key=lambda row: (not _has_failed(row), _is_waiting_its_turn(row)), default=None)
+    return count if first is None else f"{count}; {slot_line(first)}"
 
 
 class LiveProgress:
