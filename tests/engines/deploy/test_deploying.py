@@ -62,7 +62,7 @@ def test_pre_start_hooks_prepare_the_volume_in_order_while_their_service_is_stop
     host, _ = nodes
 
     def shop(second_hook: str) -> dict:
-        hooks = [{"command": ["sh", "-c", each]} for each in ("echo $$WORD >> /data/log", second_hook)]
+        hooks = [{"command": ["sh", "-c", each], "user": "0"} for each in ("echo $$WORD >> /data/log", second_hook)]
         run = "trap 'sleep 1; echo stopped >> /data/log; exit' TERM; echo web >> /data/log; sleep 1000 & wait"
         web = script(host, run, user="70", network_mode="none")
         web |= {"environment": {"WORD": "first"}, "volumes": ["data:/data"], "pre_start": hooks}
@@ -191,7 +191,7 @@ def test_a_slow_first_start_finishes_and_the_next_container_has_the_same_hostnam
     db = script(host, line, healthcheck=check, volumes=["data:/data"])
     file = hosts.write({"name": "slow", "services": {"db": db}, "volumes": {"data": None}})
     with ThreadPoolExecutor() as pool:
-        deploying = pool.submit(host.agent.run, "deploy", str(file))
+        deploying = pool.submit(host.agent.run, "deploy", str(file), "--verbose")
         hosts.eventually(
             lambda: "not healthy yet" in host.agent.run("status", "slow").output, DEPLOY_TIMEOUT_S, "checks fail"
         )
