@@ -98,7 +98,7 @@ def test_a_service_waits_for_its_external_volume_and_reports_it(hosts: Cluster, 
     [host] = nodes
     file = diary("letters", version=1)
     file["volumes"]["letters"] = {"external": True, "name": "ledger"}
-    hosts.deploy(host, file, "--detach")
+    hosts.deploy(host, file, "--detach", "--allow-pending")
 
     def reason() -> str:
         (slot,) = host.agent.ask("/v1/deployments/letters")["slots"]
