@@ -198,7 +198,7 @@ def test_a_restart_after_a_failed_health_check_is_logged():
     cluster.driver.engine_changed(host)
     cluster.run(30.0)
     assert [each["message"] for each in events(cluster) if each["kind"] == "container"] == [
-        "stopped the container, because its health check failed"
+        "stopping the container, whose health check has failed"
     ]
 
 

@@ -13,7 +13,7 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.networks.attachments import NetworkAttachments, network_attachments
 from gary.core.deployments.node_interface import MemberNode
 from gary.model.identity import DeploymentId, Generation, Slot, index_of, service_of
-from gary.runtime.base import Container, Labels, StartRequest
+from gary.runtime.base import Container, ContainerState, Health, Labels, StartRequest
 from gary.spec import Service
 from gary.spec.host_data import written_data
 
@@ -60,6 +60,9 @@ class ContainerOperations:
         container, slot = stop.container, stop.container.labels.slot
         self.busy.add(slot)
         self.mark_stopped(container)
+        if container.state is ContainerState.RUNNING and container.health is Health.UNHEALTHY:
+            message = "stopping the container, whose health check has failed"
+            self._node.events.tell("container", message, deployment=state.name, slot=slot)
         grace_s = stop_grace_period_s(state, container) if stop.has_grace else 0.0
         self._node.engines.stop_container(self._id, slot, container, grace_s, keeps=stop.keeps)
 

@@ -18,7 +18,6 @@ from gary.model import reasons
 from gary.model.identity import Slot, is_one_off
 from gary.model.reasons import ReasonCode
 from gary.runtime.base import Container, ContainerState
-from gary.runtime.base import Health as ContainerHealth
 from gary.spec import RestartCondition
 
 _CLOCK_ERROR_S = 60.0
@@ -73,11 +72,10 @@ class ReplicaLog:
         self._node.events.add(Event(wall_s, "promise", message, state.name, slot, stated.value, health=health.value))
 
     def log_exits(self, state: State, view: ClusterView, containers: Containers) -> None:
-        """Log the containers that have exited or vanished by themselves, and those that Gary stops as unhealthy."""
+        """Log the containers that have exited or vanished without Gary stopping them."""
         listed = {each.id: each for own in containers.values() for each in own}
-        for id, last in self._running.items():
-            if id not in listed or last.health is ContainerHealth.UNHEALTHY:
-                self._log_end(state, last, listed.get(id))
+        for id in sorted(self._running.keys() - listed.keys()):
+            self._log_removal(state, self._running[id])
         running = (each for each in listed.values() if each.state is ContainerState.RUNNING)
         self._running = {each.id: each for each in running if not self._operations.was_stopped(each)}
         for slot, own in containers.items():
@@ -89,21 +87,13 @@ class ReplicaLog:
         if len(self._exits) > len(containers) > 0:  # An engine that is away lists nothing.
             self._exits = {slot: runs for slot, runs in self._exits.items() if slot in containers}
 
-    def _log_end(self, state: State, last: Container, present: Container | None) -> None:
-        """``last``: a container in service as it was listed before, and ``present`` as it is now."""
-        here, slot = self._node, last.labels.slot
+    def _log_removal(self, state: State, container: Container) -> None:
+        """``container``: as it was last listed. An engine that is away lists nothing."""
+        here, slot = self._node, container.labels.slot
         promise = state.promise(here.node, slot)
-        if (
-            not promise
-            or promise.state is PromiseState.WITHDRAWN
-            or not promised_container(state, {slot: [last]}, promise)
-        ):
+        if promise is None or promise.state is PromiseState.WITHDRAWN or self._operations.was_stopped(container):
             return
-        if self._operations.was_stopped(last):
-            if last.health is ContainerHealth.UNHEALTHY and not (present and present.is_stopped_by_hand):
-                message = "stopped the container, because its health check failed"
-                here.events.tell("container", message, deployment=state.name, slot=slot)
-        elif present is None and not here.engines.away():
+        if promised_container(state, {slot: [container]}, promise) and not here.engines.away():
             message, health = "the container was removed outside Gary, with its logs", Health.DOWN.value
             here.events.add(Event(here.clock.wall_s(), EXIT, message, state.name, slot, health=health))
 
