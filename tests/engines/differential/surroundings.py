@@ -105,6 +105,7 @@ CASES = [
     Case(
         "trusted-range",
         {"environment": {"TRUSTED": "172.16.0.0/12"}},
+        network={"enable_ipv6": False},  # Otherwise Compose's client may come from an IPv6 address.
         refusal="names Docker's IP range",
         fix={"environment": {"TRUSTED": "172.16.0.0/12 10.128.0.0/9"}},
     ),
