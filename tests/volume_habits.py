@@ -156,6 +156,7 @@ class UserSequence(Sequence):
                 assert host not in self._exported_to, "Compose cannot use the exported data"
                 return
             self._exported_to = []
+            self._observe(writes=False)  # A start that has raced with the removal cannot have Compose's marks.
             self._write(containers)
             self._oracle.is_taken_over = takes_over
             if not takes_over:

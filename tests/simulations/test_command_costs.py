@@ -61,7 +61,7 @@ def test_events_hash_no_name_and_a_purge_only_its_own():
     cluster = with_applications(2)
     host, events = cluster.hosts[0], []
     assert hashes(lambda: events.extend(cluster.operator(host).command(ops.EVENTS, {}))) == 0
-    assert {event["node_name"] for event in events if event["deployment"]} == {"n0", "n1"}
+    assert {event["node_name"] for event in events if event["deployment"] and event["node"]} == {"n0", "n1"}
     assert hashes(lambda: cluster.answer(host, "purge", {"app": NAMES[0], "dry_run": True})) == 1
 
 

@@ -88,10 +88,12 @@ def _spans(here: CommandedNode, deployment: Deployment, journals: Mapping[str, l
 def _unfiled(here: CommandedNode) -> list[Event]:
     """Return this agent's events about deployments that it has no journal of, or had left before it got a new one.
 
-    A removal is the last that is shown of a deployment's earlier events.
+    A removal hides a deployment's earlier events, except that it has discarded a command.
     """
     filed, removed, found = {"", *(each.name for each in here.deployments.values())}, set[str](), []
-    for event in (each for each in reversed(here.events.past) if each.deployment not in removed):
+    for event in reversed(here.events.past):
+        if event.deployment in removed and event.kind != "superseded":
+            continue
         if event.kind in ENDINGS:
             filed.discard(event.deployment)
         if event.kind == "removed":
