@@ -12,7 +12,7 @@ _FIELD: Final = "{}"
 _IMPOSSIBLE: Final = re.compile("[\0\ud800-\udc7f\udd00-\udfff]")
 """Matches the characters that no argument of a program can contain."""
 _GARY_COMMAND: Final = re.compile(
-    r"(^ *|[:;] |')gary (?=[a-z])(?!agent|completion|context|demo|setup --context|simulate|uninstall)"
+    r"(^ *|[:;] |\S \| |')gary (?=[a-z])(?!agent|completion|context|demo|setup --context|simulate|uninstall)"
     r"(?![^']*' (?:on|there)\b)"
 )
 """Matches the start of a suggested command that uses this host's agent. A command for another host is written as in

@@ -53,6 +53,8 @@ def test_a_value_never_becomes_an_option_or_another_value(command: str, expected
         ("see: gary ps, or 'gary nodes'", "see: gary --socket '/a b' ps, or 'gary --socket '/a b' nodes'"),
         ("run 'gary doctor' on another node", None),
         ("run 'gary doctor' there", None),
+        ("gary exec a/b -- cat | gary secret set c", f"{INVOCATION} exec a/b -- cat | {INVOCATION} secret set c"),
+        ("  | gary was here", None),
         ("start one with: gary agent", None),
         ("gary 1.0.0", None),
     ],

@@ -88,7 +88,7 @@ def test_holders_find_silent_damage_while_they_wait_for_the_lease_to_end(it: Con
 
 
 def follow_hint(it: Console) -> None:
-    (command,) = re.findall(r": gary (.*)", it.group()["damaged"][0]["remedy"])
+    (command,) = re.findall(r"(?:: |')gary ([^']*)", it.group()["damaged"][0]["remedy"])
     it.run(f"{command} --yes" if command.startswith("move") else command)
 
 

@@ -90,9 +90,9 @@ def _nothing_to_delete(here: CommandedNode, name: str, reports: Mapping[NodeId, 
     if not kept:
         return no_such_deployment(name)
     left = ", ".join(f"{data} on {host} ({reason})" for host, data, reason in kept)
-    volume = next((data for _, data, reason in kept if data[0] != "/" and reason != NOT_CREATED), "")
+    host, volume, _ = next((each for each in kept if each[1][0] != "/" and each[2] != NOT_CREATED), ("", "", ""))
     command = shell_command("gary volumes --remove {}", volume)
-    hint = f"to delete a volume that nothing needs, run on its host: {command}" if volume else "delete it on its host"
+    hint = f"to delete a volume that nothing needs, run '{command}' on {host}" if volume else "delete it on its host"
     return CommandError(ErrorCode.REFUSED, f"cannot remove the volumes of {name}: Gary keeps {left}", hint)
 
 
@@ -171,4 +171,5 @@ async def check_no_foreign_data(here: CommandedNode, key: bytes, name: str) -> N
         hosts = listed([here.cluster.display_name(node) for node in nodes])
         message = f"cannot create {name}: {hosts} may have the data of somebody else's application with that name"
         remove = shell_command("gary remove {} --volumes", name)
-        raise CommandError(ErrorCode.REFUSED, message, f"choose another name, or ask an admin to run '{remove}'")
+        hint = f"choose another name; or, if nobody needs that data, ask an admin to delete it with '{remove}'"
+        raise CommandError(ErrorCode.REFUSED, message, hint)

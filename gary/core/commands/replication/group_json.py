@@ -196,7 +196,7 @@ class GroupJson:
             for id in report.damaged_images:
                 cause = "a disk image with unreadable metadata was set aside, with any snapshots that were kept in it"
                 remove = shell_command("gary volumes --remove {}", store_name(self._name, id))
-                yield Damage(node, cause, f"check that host's disk; once the copies are current, run there: {remove}")
+                yield Damage(node, cause, f"check that host's disk; once the copies are current, run '{remove}' there")
 
     def _remedy(self, survey: Survey, damaged: MemberReport) -> str:
         intact = [node for node, _ in survey.copies() if node in survey.record.holders]

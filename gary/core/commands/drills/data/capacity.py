@@ -70,7 +70,9 @@ async def check(here: CommandedNode, original: Deployment, spec: Spec, source: D
     if disk.volumes and source.instance not in here.deployments:  # The drill would use them, and then delete them.
         message = f"{failure}: an earlier application named {spec.name} has left the volumes {listed(disk.volumes)}"
         remove = shell_command("gary volumes --remove {}", disk.volumes[0])
-        raise CommandError(ErrorCode.CONFLICT, message, f"if you no longer need them, remove each there: {remove}")
+        raise CommandError(
+            ErrorCode.CONFLICT, message, f"if you no longer need them, remove each with '{remove}' there"
+        )
     require("disk space", MARGIN * await _restored_bytes(here, original, source), disk.free_bytes)
     memory, included = await measure_memory(here, original), {service.name for service in spec.services}
     unreserved_bytes = here.advertising.room().free_memory_bytes
