@@ -139,7 +139,7 @@ def check_domains(spec: Mapping[str, Any], present: Networks) -> None:
         for name in (name for service in from_json(spec).services for name in declared_domains(service)):
             if name in taken and spec["name"] not in taken[name]:
                 message = f"cannot use the domain {name}: the application {taken[name][0]} has it"
-                hint = "first deploy that application without the domain, or remove the application"
+                hint = "use another domain, or first deploy that application without it"
                 raise CommandError(ErrorCode.NAME_TAKEN, message, hint)
 
 

@@ -100,7 +100,8 @@ class Signer:
                 return
             failures.append(failure)
         failure = _most_informative(failures)
-        if name and isinstance(failure, _Unauthorized) and not failure.details.get("is_drill"):
+        is_misnamed_preview = failure.details.get("has_pattern") and operation.handler_for(ops.Caller.CREATOR)
+        if name and isinstance(failure, _Unauthorized) and not (failure.details.get("is_drill") or is_misnamed_preview):
             nodes = sorted(
                 holder.name for holder, error in zip(holders, failures, strict=True) if isinstance(error, _Unauthorized)
             )

@@ -38,6 +38,7 @@ from gary.text.shell_commands import shell_command
 
 _NO_HOST_ACCESS = Policy((ALL,))
 _ASK_ADMIN = "ask an admin of the application to run it"
+_EDIT_PREVIEW = "change that in the preview's file; or, once its code is reviewed, ask an admin to deploy it"
 _KEYS = {
     "address_claim": "x-gary.claim",
     "backup": "x-gary.backup of a service",
@@ -75,9 +76,10 @@ def check_command(here: CommandedNode, command: Command, deployment: Deployment 
             spec = from_json(command["spec"])
         except SpecError as error:
             raise CommandError(ErrorCode.BAD_REQUEST, f"invalid spec: {error}", "use 'gary deploy'") from error
-        _refuse(_added_host_access(spec := with_planned_sources(here, command, state, spec)))
+        hint = _EDIT_PREVIEW if previews.owner_of(here, command, state, spec.name) else _ASK_ADMIN
+        _refuse(_added_host_access(spec := with_planned_sources(here, command, state, spec)), hint)
         if "external_name" in _added_admin_fields(state.spec, spec):
-            _refuse([f"it sets {_KEYS['external_name']}"])
+            _refuse([f"it sets {_KEYS['external_name']}"], hint)
 
 
 def confined(here: CommandedNode, command: Command, state: State, spec: Spec) -> Spec:
@@ -92,15 +94,16 @@ def confined(here: CommandedNode, command: Command, state: State, spec: Spec) ->
         is_needless = creator and (state.spec is None or state.spec.backup is None)
         hint = "a preview has no backups: remove x-gary.backup from its file" if is_needless else _ASK_ADMIN
         _refuse(_changed_backups(state, spec), hint)
+        hint = _EDIT_PREVIEW if creator else _ASK_ADMIN
         if creator:
             _refuse(() if spec.services else ["it creates a shared network or a secret"])
             limits, _ = grant_terms(here, creator, spec.name)
-            _refuse(previews.added_reach(state.spec or Spec(spec.name, ()), spec, limits))
+            _refuse(previews.added_reach(state.spec or Spec(spec.name, ()), spec, limits), hint)
             _refuse(previews.newly_shared(state, spec))
             spec = previews.restricted(spec, limits)
         if command.operator not in (b"", creator) and not here.key_access.may_deploy(command.operator, state):
-            _refuse([f"somebody else has just created {spec.name}"])
-        _refuse(_added_access(here, state, spec, has_images=not is_planned, creator=creator))
+            _refuse([f"somebody else has just created {spec.name}"], "choose another name")
+        _refuse(_added_access(here, state, spec, has_images=not is_planned, creator=creator), hint)
         _refuse(() if is_planned else _unpinned(state, spec.services))
     elif command.operation is ops.RESTORE and _has_had_deployer(here, state) and not any(_present_access(state)):
         data = replace(spec, backup=None, restore=None)

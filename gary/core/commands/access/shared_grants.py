@@ -147,7 +147,9 @@ def _taken(found: str, ports: dict[str, str]) -> CommandError:
         what, hint = f"define the {found}", "give it another name"
     else:
         what = f"use the domain {found}"
-        hint = "first deploy that application without the domain; only an admin can change a route of a shared one"
+        hint = (
+            "use another domain, or first deploy that application without it; only an admin can change a shared route"
+        )
     return CommandError(ErrorCode.NAME_TAKEN, f"cannot {what}: another application has it", f"{hint}. {HELD_HINT}")
 
 

@@ -108,17 +108,21 @@ class SignedCommands:
         key, needed = order.operator.hex(), Role.ADMIN if operation is None else operation.least_role()
         name = "" if deployment is None else deployment.name
         message = f"the key {key} is not authorized for {f'deployment {name!r}' if name else 'the cluster'}"
+        patterns = ", ".join(sorted(each.pattern for each in keys.patterns(order.operator)))
         if grant is not None:
             message += f" with the role {needed}: it has the role {grant.role}"
         elif any(keys.all_grants(order.operator, state)):
             message += ": its grant has expired"
-        elif patterns := sorted(each.pattern for each in keys.patterns(order.operator)):
-            message += f": it manages only the applications {', '.join(patterns)} that it has created"
+        elif patterns:
+            message += f": it manages only the applications {patterns} that it has created"
         self._log_refusal(here, message, name)
         if state is not None and state.drill:
             hint = f"it is a drill, which only the admins of {state.drill.original} can use; "
             hint += f"if that was removed, run the command on {here.settings.name}"
             raise CommandError(ErrorCode.REFUSED, message, hint, {"is_drill": True})
+        if patterns and grant is None and (is_for_previews or operation is ops.HELLO):
+            hint = f"for a preview, use a name of your own that matches {patterns}; for anything else, ask an admin"
+            raise CommandError(ErrorCode.REFUSED, message, hint, {"has_pattern": True})
         if not name and operation and operation.handler_for(Caller.NODE_MANAGER):
             hint = f"run '{shell_command('gary grant --cluster {}', key)}' on a node that holds the CA key"
         else:
