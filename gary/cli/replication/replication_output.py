@@ -52,7 +52,7 @@ def _are_copies_current(group: GroupRow) -> bool:
 
 def _heading(group: GroupRow) -> str:
     if group["mode"] is None:
-        return f"{slots_of(group)}: replication is turned off"
+        return f"{slots_of(group)}: left from before a change to the Compose file"
     home, voters = group["home"], group["voters"]
     facts = [f"partition: {group['mode']}"]
     facts += [f"home: {home}{'' if group['is_home_reachable'] else ' (unreachable)'}"] if home else []
@@ -108,7 +108,8 @@ def _notes(app: str, group: GroupRow) -> list[str]:
     lines += _restore_advice(app, group)
     lines += [f"kept on {', '.join(row['hosts'])}: {snapshot_phrase(row)}, {row['kept_for']}" for row in group["kept"]]
     if group["kept"]:
-        lines.append(f"to restore or remove a kept snapshot, see: {shell_command('gary snapshots {}/{}', app, name)}")
+        verbs = "restore or remove" if group["mode"] else "remove"
+        lines.append(f"to {verbs} a kept snapshot, see: {shell_command('gary snapshots {}/{}', app, name)}")
     return lines
 
 

@@ -37,7 +37,7 @@ def export_data(group: Participant, on_prepared: Callable[[], None]) -> None:
     def export() -> None:
         store.change(ExportData(group.saved.store, group.owner, frozenset(group.saved.owned or ())), end)
 
-    kept_for = "the state when replication was turned off"
+    kept_for = "the state before a deploy changed what is replicated"
     if group.saved.stage is LiveStage.STARTING and group.saved.start_from is not None:
         store.change(StartFromSnapshot(group.saved.store, name_of(group.saved.start_from)), on_prepared)
     elif not store.has_live_data:
