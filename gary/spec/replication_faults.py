@@ -104,7 +104,9 @@ def _service_faults(service: Service, spec: Spec) -> Iterator[Fault]:
     if service.replicate is None:
         if service.partition is Partition.FAILOVER:
             reason = "partition: failover needs replicate, because another host takes over from a copy of the data"
-            yield Fault(_key(service, "x-gary", "partition"), reason, "Add replicate: true to x-gary")
+            yield Fault(
+                _key(service, "x-gary", "partition"), reason, "Add replicate: true to x-gary, or remove partition"
+            )
         return
     if service.mode is Mode.GLOBAL:
         reason = "cannot replicate a global service, because each of its replicas belongs to its host"

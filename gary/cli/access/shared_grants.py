@@ -89,7 +89,7 @@ def change_access(agent: Client, app: str, operator: str, terms: Terms, *, as_js
                 failures.append((shared, error))
     if revoke and not had_access and all(shared.outcome is Outcome.UNCHANGED for shared in parts):
         message = f"cannot revoke the key {change.key}: it is not authorized for {app!r}, its secrets or its networks"
-        raise CommandError(ErrorCode.NOT_FOUND, message, "'gary status' lists the authorized keys")
+        raise CommandError(ErrorCode.NOT_FOUND, message, "'gary grant --list' lists the authorized keys")
     answer["shared"] = list(map(asdict, parts))
     terms.report(agent, change.key, app, answer, *(f"  {_describe(each, change)}" for each in parts), as_json=as_json)
     if failures:
@@ -102,7 +102,11 @@ def _parse(operator: str, app: str, terms: Terms) -> _Change:
         return _Change(read_key(operator).hex(), None if revoke else read_shared_credential(operator), terms)
     except BadCredential as error:
         source = shell_command("gary key {} --with-shared", app)
-        hint = "'gary status' lists the keys" if revoke else f"the key's owner gets it with '{source}' on their machine"
+        hint = (
+            "'gary grant --list' lists the keys"
+            if revoke
+            else f"the key's owner gets it with '{source}' on their machine"
+        )
         raise BadInput(str(error), hint=hint) from error
 
 

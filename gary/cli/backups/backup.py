@@ -12,6 +12,7 @@ from gary.cli.options import AsJson, OptionalApp, Yes, client, split_service
 from gary.cli.subcommands import subcommand
 from gary.cli.terminal import confirm, print_json, print_stderr, print_stdout, print_warnings, show
 from gary.protocol import operations as ops
+from gary.text.shell_commands import shell_command
 
 RepositoryAddress = Annotated[
     str | None,
@@ -193,7 +194,8 @@ def restore(
         return
     if "/" in app:
         message = f"invalid name {app!r}: expected an application, because a backup is restored as a whole"
-        raise BadInput(message, hint="to take one replicated service back, add --snapshot ID; see 'gary snapshots'")
+        listing = shell_command("gary snapshots {}", app)
+        raise BadInput(message, hint=f"to take one replicated service back, add --snapshot ID; see '{listing}'")
     agent, name = client(context), app.lower()
     if new_name is not None and (new_name == name or not NAME.fullmatch(new_name)):
         raise BadInput(f"invalid --name {new_name!r}: expected {NAME_RULE}, other than {name}")

@@ -76,7 +76,7 @@ def load_contexts() -> Contexts:
     """Raises ``BadInput`` if the file exists and cannot be used."""
     if is_missing(file := _file()):
         return Contexts()
-    hint = "correct the file, or move it away and run 'gary context create' again"
+    hint = "correct the file, or move it away and run 'gary context create NAME HOST' again"
     try:
         stored = json.loads(read_text(file))
     except TextFileError as error:

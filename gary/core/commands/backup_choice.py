@@ -136,7 +136,8 @@ def choose_backup(
     if not found:
         others = sorted({backup.name.application for backup in catalog.complete_backups(snapshots)})
         first = f"check its address, or make the first backup with: {shell_command('gary backup {}', name)}"
-        hint = f"it has backups of {listed(others)}; 'gary backups' lists them" if others else first
+        listing = shell_command("gary backups {}", name if name in others else others[:1])
+        hint = f"it has backups of {listed(others)}; see '{listing}', with the same repository" if others else first
         message = f"the repository has no complete backup {id + ' ' if id else ''}of {name}"
         raise CommandError(ErrorCode.NOT_FOUND, message, hint)
     if chosen := found[0] if id else default_backup(found, access.deployment, lineage):

@@ -46,7 +46,7 @@ EARLIER_KEYS_MAX = 4
 NAMED_MAX = 5
 _STORED = b"gary stored CA key 1\0"
 _HINT = (
-    "nothing was changed; try again when another node with the CA key is reachable, or run 'gary expel' for those "
+    "nothing was changed; try again when another node with the CA key is reachable, or run 'gary expel NODE' for those "
     "that are permanently lost"
 )
 

@@ -209,7 +209,7 @@ def require_ca_key(here: CommandedNode, but_not: NodeId = "") -> None:
         return
     ca_key_holders = [node for node in here.cluster.ca_key_holders() if node != but_not]
     if not ca_key_holders:
-        hint = "bring a node that holds the CA key back online; see 'gary nodes'"
+        hint = "bring a node that holds the CA key back online; if all are lost, see 'gary ca import --help'"
         raise CommandError(ErrorCode.UNAVAILABLE, "no reachable node holds the cluster's CA key", hint)
     names = listed([here.cluster.display_name(node) for node in ca_key_holders])
     message, hint = (

@@ -106,7 +106,7 @@ def _check_old_stores(here: CommandedNode, state: State, after: State) -> None:
                 continue
             host, slot = here.cluster.display_name(claim.node), entry.slots[0]
             message = f"cannot mount {name} again: its data may still be in the replicated storage of {slot}"
-            hint = f"first deploy with 'replicate: false' while {slot} runs on {host}, which puts the data back"
+            hint = f"to put it back, first deploy with 'replicate: false' and no failover while {slot} is on {host}"
             raise CommandError(ErrorCode.REFUSED, message, hint)
 
 

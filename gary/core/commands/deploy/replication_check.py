@@ -63,7 +63,7 @@ def check_failover_possible(old: Spec | None, new: Spec, rooms: Sequence[Availab
         hint = (
             "add nodes that are up and not drained; "
             "a small machine is enough with 'gary setup --voter HOST'; "
-            "or use partition: hold, and run 'gary promote' when a host is lost"
+            "or use partition: hold, and run 'gary promote APP/SERVICE' when a host is lost"
         )
         raise CommandError(ErrorCode.REFUSED, message, hint)
 
@@ -92,7 +92,7 @@ def check_exclusions(old: Spec | None, new: Spec) -> None:
         for _, name in (place_of(new.name, mount) for mount in service.mounts if mount.target in service.exclude_data):
             if any(is_within(name, outer.name) for outer in replicated):
                 message = f"cannot exclude {name} of {service.name}: its data is in replicated storage"
-                hint = "first deploy with 'replicate: false', which puts the data back; then turn replication on again"
+                hint = "first deploy with 'replicate: false' and no failover, which puts the data back; then undo that"
                 raise CommandError(ErrorCode.REFUSED, message, hint)
 
 

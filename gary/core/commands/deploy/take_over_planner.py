@@ -74,7 +74,9 @@ def refuse(spec: Spec, cause: str, hint: str, code: ErrorCode = ErrorCode.REFUSE
 def _check_nothing_runs(spec: Spec, found: Mapping[NodeId, Sequence[OtherContainer]], hosts: Hosts) -> None:
     for node, containers in found.items():
         if names := sorted(container.name for container in containers if container.is_running):
-            hint = f"stop one of the two; '{shell_command('gary remove {}', spec.name)}' keeps all data"
+            hint = (
+                f"stop one of the two; '{shell_command('gary remove {}', spec.name)}' keeps its volumes and bind mounts"
+            )
             cause = f"Gary has already deployed it, and Compose runs {listed(names)} on {hosts.name(node)}"
             refuse(spec, cause, hint, ErrorCode.CONFLICT)
 

@@ -47,7 +47,7 @@ async def leave(here: CommandedNode, command: Command[Progress]) -> LeaveReply:
             if known
             else "cannot leave: this node is not in a cluster"
         )
-        hint = "bring another node back online first, or just stop the agent, which leaves its containers running"
+        hint = "bring another node back online first, or " * known + "just stop the agent; its containers keep running"
         raise CommandError(ErrorCode.REFUSED, message, hint)
     handovers = {} if here.is_expelled else _release_data(here, command)
     _set_leaving(here, is_leaving=True)
@@ -103,7 +103,7 @@ def _announce_kept_data(here: CommandedNode, command: Command[Progress]) -> None
     if names := sorted({name for home in homes for name in home.sources or ["anonymous volumes"] * home.is_adopted}):
         message = (
             f"warning: the data of removed applications stays on this host ({listed(names)}); a later deploy waits for "
-            "it until you run 'gary release'"
+            "it until you run 'gary release APP/SERVICE/1'"
         )
         command.send({"message": message})
 

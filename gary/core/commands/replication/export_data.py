@@ -128,7 +128,9 @@ async def _survey(here: CommandedNode, name: str, tell: Callable[[str], None]) -
         replies = await here.tasks.all_of({node: ask(node) for node in sorted({here.node, *here.cluster.alive})})
         answers = {node: reply for node, reply in replies.items() if not isinstance(reply, CommandError)}
         if _is_deployed(here, id, answers):
-            hint = f"stop it first with '{shell_command('gary remove {}', name)}', which deletes no data"
+            hint = (
+                f"stop it first with '{shell_command('gary remove {}', name)}', which keeps its volumes and bind mounts"
+            )
             raise CommandError(ErrorCode.CONFLICT, f"cannot export the data of {name}: it is still deployed", hint)
         if not (busy := [node for node, answer in answers.items() if answer.get("is_busy")]):
             return _collect(here, replies)

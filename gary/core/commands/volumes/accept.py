@@ -39,7 +39,7 @@ async def accept(here: CommandedNode, command: Command, deployment: Deployment) 
     reporting = (each.node for each in state.data_findings if each.slot == slot)
     nodes = (*reporting, *where(state, slot), *(each.node for each in state.active_promises.get(slot, ())))
     if not nodes:
-        raise CommandError(ErrorCode.NOT_FOUND, f"no such slot {slot!r}", "'gary status' lists the slots")
+        raise CommandError(ErrorCode.NOT_FOUND, f"no such slot {slot!r}", "'gary status --verbose' lists the replicas")
     if (node := next((each for each in nodes if each in here.cluster.alive), None)) is None:
         hint = "bring that host back; if it is lost for good, see 'gary release --help'"
         raise CommandError(ErrorCode.CONFLICT, f"cannot reach {names(nodes[0])}, which has the data of {slot}", hint)

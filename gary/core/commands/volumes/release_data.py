@@ -75,7 +75,7 @@ async def _release(here: CommandedNode, command: Command, deployment: Deployment
     state = deployment.state
     situation = deployment.situation()
     if slot not in situation and slot not in stored_data(state) and slot not in stopped_slots(state):
-        raise CommandError(ErrorCode.NOT_FOUND, f"no such slot {slot!r}", "'gary status' lists the slots")
+        raise CommandError(ErrorCode.NOT_FOUND, f"no such slot {slot!r}", "'gary status --verbose' lists the replicas")
     to = ""
     if command["to"]:
         to = find_node(command["to"], {node: here.cluster.display_name(node) for node in here.cluster.alive})
@@ -152,11 +152,9 @@ def _check_releasable(here: CommandedNode, deployment: Deployment, situation: Sl
         message = (
             f"cannot release {slot}: it is healthy on {here.cluster.display_name(holder.node)}, which has its data"
         )
-        raise CommandError(
-            ErrorCode.CONFLICT,
-            message,
-            "--to HOST restarts the replica on that host, EMPTY unless you have copied its data first",
-        )
+        move = shell_command("gary move {}/{}", deployment.name, slot)
+        hint = f"to move it with its data, run '{move}'; --to HOST here starts it EMPTY, unless you have copied that"
+        raise CommandError(ErrorCode.CONFLICT, message, hint)
 
 
 def _slots_with_same_data(state: State, slot: Slot) -> list[Slot]:

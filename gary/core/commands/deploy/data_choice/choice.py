@@ -176,7 +176,7 @@ class Chooser:
             sets = self._listing([*own, *others]) if own else f"[{label}] nothing; {self._listing(others)}"
             hint = (
                 f"to continue with Compose's data, add {_option(label)}; for the other, run 'docker compose down' and "
-                f"deploy with {_option(self._label(*others[0]))} instead of --take-over; neither deletes any data"
+                f"deploy with {_option(self._label(*others[0]))} instead of --take-over; neither deletes a volume"
             )
             cause = f"{unit.services} could start on different data: {sets}; nothing was changed"
             raise CommandError(ErrorCode.CONFLICT, f"cannot take over {self.application}: {cause}", hint)
@@ -278,7 +278,7 @@ class Chooser:
         host = self.hosts.name(copy.node)
         cause = f"another application still runs with {copy.name} on {host}, and has it in replicated storage"
         hint = (
-            "to rename that application, first run 'gary remove' for it, which keeps its data; to run both, give "
+            "to rename that application, first run 'gary remove APP', which keeps its volumes; to run both, give "
             f"{wanted.service} a volume or path of its own"
         )
         raise CommandError(ErrorCode.CONFLICT, f"cannot deploy {self.application}: {cause}", hint)

@@ -306,5 +306,5 @@ def _reasons_to_hold(group: Sequence[Service]) -> Iterator[str]:
     if any(service.partition is Partition.FAILOVER for service in group) and (names := unfenced(group)):
         yield (
             f"the network_mode of {listed(names)} keeps Gary from cutting off a replaced host; use a private network, "
-            "or run 'gary promote' when the host is lost"
+            "or run 'gary promote APP/SERVICE' when the host is lost"
         )
