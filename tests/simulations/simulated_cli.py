@@ -14,6 +14,7 @@ from unittest.mock import patch
 from gary.cli.app import app
 from gary.cli.connection.agent_choice import AgentChoice
 from gary.cli.connection.client import Client
+from gary.core.access.trust.keys import KeyPair
 from simulations.cluster import Cluster
 from simulations.host import Host
 
@@ -25,15 +26,20 @@ _WAITING_MODULES = (
 
 
 class _SimulatedClient(Client):
-    def __init__(self, cluster: Cluster, host: Host) -> None:
+    def __init__(self, cluster: Cluster, host: Host, key: KeyPair | None = None) -> None:
         super().__init__(Path("agent.sock"), Path("key"))
-        self._operator = cluster.operator(host, wait_s=130.0)
+        self._operator = cluster.operator(host, key, wait_s=130.0, key_socket=key is not None)
 
 
-def run_gary(cluster: Cluster, host: Host, *arguments: str, errors: io.StringIO | None = None) -> tuple[int, str]:
-    """Return the command's exit code and standard output. Its standard error goes to ``errors``."""
+def run_gary(
+    cluster: Cluster, host: Host, *arguments: str, errors: io.StringIO | None = None, key: KeyPair | None = None
+) -> tuple[int, str]:
+    """Return the command's exit code and standard output. Its standard error goes to ``errors``.
+
+    With a ``key``, the command uses the key socket.
+    """
     with (
-        patch.object(AgentChoice, "open", return_value=_SimulatedClient(cluster, host)),
+        patch.object(AgentChoice, "open", return_value=_SimulatedClient(cluster, host, key)),
         _in_simulated_time(cluster),
         contextlib.redirect_stdout(output := io.StringIO()),
         contextlib.redirect_stderr(errors or io.StringIO()),

@@ -11,17 +11,21 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from typer import BadParameter
 from typer.main import get_command
 
 from gary.cli.app import app
 from gary.cli.connection.client import Client
 from gary.cli.exit_codes import AgentUnreachable
+from gary.cli.suggestions import UsageError
 from gary.protocol import operations as ops
 from simulations import commands as simulator
 from tests.gary.compose.test_errors import errors_of
 
 REPOSITORY = Path(__file__).parents[3]
 COMMAND = re.compile(r"(?<![\w./-])gary ((?:--socket \S+ )?[a-z-][^'`;,:()|\n]*)")
+COMMAND_TO_RUN = re.compile(r"\b(?:[Rr]un|[Ss]ee)(?: '|: )gary ([a-z][^';,<(\n]*)")
+ELSEWHERE = re.compile(r"\b(?:run|each) (?:there|on (?:its|that) host): (?:gary|X)")
 FLAG = re.compile(r"(?<![\w-])--?[a-z][a-z-]*")
 OTHER_PROGRAM_COMMAND = re.compile(
     r"\b(?:docker|usermod|chmod|RUN|nft|iptables|conntrack|ufw|firewall-cmd|journalctl|python|restic|wsl) [^';\n]*"
@@ -107,6 +111,32 @@ def test_every_command_that_a_message_quotes_is_valid() -> None:
     quoted = [(place, line) for place, text in _messages() for line in COMMAND.findall(text)]
     assert len(quoted) > 200
     assert [(place, line) for place, line in quoted if not _is_valid_command(line)] == []
+
+
+def _parses(line: str) -> bool:
+    """Whether the CLI accepts the words of ``line``, whatever their values."""
+    command, words = get_command(app), line.split()
+    while words and words[0] in getattr(command, "commands", ()):
+        command = command.commands[words.pop(0)]
+    try:
+        command.make_context("gary", words)
+    except UsageError as error:
+        return type(error) is BadParameter or hasattr(command, "commands")  # A group alone prints its help.
+    return True
+
+
+@pytest.mark.long
+def test_every_command_that_a_message_says_to_run_has_its_arguments() -> None:
+    lines = [(place, line) for place, text in _messages() for line in COMMAND_TO_RUN.findall(text)]
+    assert len(lines) > 50
+    assert [(place, line) for place, line in lines if "--help" not in line and not _parses(line)] == []
+
+
+@pytest.mark.long
+def test_no_command_for_another_host_is_written_so_that_it_gets_the_options_for_this_one() -> None:
+    """The exempt modules suggest ``mount`` and ``docker``."""
+    exempt = ("gary/volumes/replication/store_disks.py", "gary/core/deployments/containers/second_instances.py")
+    assert [place for place, text in _messages() if ELSEWHERE.search(text) and not place.startswith(exempt)] == []
 
 
 @pytest.mark.long
