@@ -68,6 +68,8 @@ COMMANDS = (
     *("endpoints shop", "history shop", "logs shop", "events", "events shop", "stats --no-stream"),
     *("stats shop --no-stream", "nodes", "volumes", "doctor", "what-if", "what-if n1", "upgrade", "secret ls"),
     *("network ls", "notify list", "grant --list", "invite", "invite --list", "snapshots shop/db", "backups shop"),
+    *("events --until 1s", "logs shop --since 1h", "stats shop --since 1h", "stats --since 1h", "drain n1 --dry-run"),
+    "history shop --config 1",
     *("complete -- status ''", "complete -- logs shop/", METRICS, "deploy {file} --dry-run", "deploy {file}"),
     *("deploy {changed} --service extra", "rollback shop", "rebalance --dry-run", "move shop/db --dry-run"),
     *("restore shop --dry-run", "backup shop", "drill shop", "scale shop extra=2", "restart shop/extra"),

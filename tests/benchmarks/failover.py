@@ -44,7 +44,8 @@ DATABASE_SIZE = "SELECT pg_database_size('postgres')"
 
 
 class Database:
-    def __init__(self, hosts: Cluster, release: Release) -> None:
+    def __init__(self, hosts: Cluster, release: Release, mark_interval_s: float = 0.25) -> None:
+        self._mark_interval_s = mark_interval_s
         self.hosts, self.servers, self.client = hosts, hosts.start_agents(3, release=release), hosts.hosts[3]
         self.commits: list[tuple[float, int]] = []
         """The time and the number of each acknowledged row of the table ``marks``."""
@@ -52,6 +53,9 @@ class Database:
         in_parallel(lambda host: host.engine.import_image(archive, IMAGE), self.servers)
 
     def deploy(self, prelude: str = "", **settings: object) -> None:
+        self.hosts.deploy(self.servers[0], self.file(prelude, **settings))
+
+    def file(self, prelude: str = "", **settings: object) -> dict[str, object]:
         """``prelude``: shell commands that run before PostgreSQL."""
         service = {
             "image": IMAGE,
@@ -62,7 +66,7 @@ class Database:
             "volumes": ["data:/data"],
             "x-gary": settings,
         }
-        self.hosts.deploy(self.servers[0], {"name": "shop", "services": {"db": service}, "volumes": {"data": {}}})
+        return {"name": "shop", "services": {"db": service}, "volumes": {"data": {}}}
 
     def replicate(self, **settings: object) -> None:
         """Turn replication on, and wait for the restart."""
@@ -107,7 +111,7 @@ class Database:
 
     @contextlib.contextmanager
     def under_load(self) -> Iterator[None]:
-        """Run 100 transactions a second, and commit a numbered row four times a second."""
+        """Run 100 transactions a second, and commit a numbered row at each ``mark_interval_s``."""
         is_over = threading.Event()
 
         def transfer() -> None:
@@ -115,7 +119,7 @@ class Database:
                 self.run("pgbench", "-n", "-T5", "-R100")
 
         def mark() -> None:
-            for number in itertools.takewhile(lambda _: not is_over.wait(0.25), itertools.count()):
+            for number in itertools.takewhile(lambda _: not is_over.wait(self._mark_interval_s), itertools.count()):
                 if self.run("psql", "-Atc", f"INSERT INTO marks VALUES ({number})"):
                     self.commits.append((time.monotonic(), number))
 
