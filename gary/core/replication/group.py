@@ -7,7 +7,7 @@ chooses the role, thins the store, and decides what the group's containers on th
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 
@@ -220,6 +220,11 @@ class Group:
             local.here.node in local.record.holders and self._holder.keeps_copies and not self._holder.may_be_needed()
         )
 
+    @property
+    def expected_slots(self) -> Sequence[Slot]:
+        """The slots that this holder may soon have to run."""
+        return () if self._checked_at == -math.inf else self.local.slots
+
     def _check_host(self) -> None:
         """Check the host of a holder that may soon take over. Repair the store once its disk works again."""
         local = self.local
@@ -228,6 +233,7 @@ class Group:
             self._checked_at = -math.inf
         elif local.now >= self._checked_at + CHECK_AGAIN_S:
             self._checked_at = local.now
+            local.here.evaluate(local.deployment.id)  # It sets up the networks of the ``expected_slots``.
             local.writes.check()
             if local.peers.home_intent is not Intent.STAYS:
                 local.save(local.saved, even_if_unchanged=True)  # Only a write shows whether it could store a vote.

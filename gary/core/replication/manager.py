@@ -267,6 +267,9 @@ class ReplicationManager:
         groups = self.groups(deployment).values()
         return {slot: reason for group in groups if (reason := group.reason_to_stop()) for slot in group.local.slots}
 
+    def expected_slots(self, deployment: DeploymentId) -> list[Slot]:
+        return [slot for group in self.groups(deployment).values() for slot in group.expected_slots]
+
     def leases(self, deployment: DeploymentId) -> dict[Slot, LeaseState]:
         fenced = (group for group in self.groups(deployment).values() if group.local.saved.is_fenced)
         return {slot: lease for group in fenced for lease in [_lease_state(group)] for slot in group.local.slots}

@@ -91,13 +91,15 @@ def claims(
     histories: Mapping[str, RangeHistory] = MappingProxyType({}),
     *,
     has_containers: bool = True,
+    expected: Collection[Slot] = (),
 ) -> Claims:
     """Return what this node must claim so that each of ``slots`` has an IP address in each of its networks.
 
     ``slots``: all slots that the node runs, is about to start or still has a container for. ``occupied``: ranges that
     this host uses for something else, such as other deployments. ``lacking``: members without private networks, which
     claim nothing. ``space``: the pool for new ranges. ``has_containers``: the deployment may have containers on this
-    host, so its networks must stay here despite a conflict.
+    host, so its networks must stay here despite a conflict. ``expected``: slots that may soon come here with their
+    data. They get a subnet now, so that they are not down while the host sets up the network.
     """
     if not state.network.own or state.effective is None:
         return Claims()
@@ -127,7 +129,9 @@ def claims(
             # A subnet would put the network on this host, where it would displace whatever has the range.
             due = replace(due, released=(*due.released, network)) if own else due
             continue
-        subnets = _subnets(state, network, view, len(connected) or _forwards_ports(state, view, network, occupied))
+        subnets = _subnets(
+            state, network, view, len(connected) or _needs_subnet(state, view, network, occupied, expected)
+        )
         due = replace(
             due,
             subnets=(*due.subnets, *(() if subnets == own else subnets)),
@@ -234,11 +238,14 @@ def _free_ranges(seed: str, space: IPv4Network, taken: Iterable[IPv4Network]) ->
 # Subnets
 
 
-def _forwards_ports(state: State, view: ClusterView, network: str, occupied: Collection[IPv4Network]) -> bool:
-    """Whether this host needs a subnet in the network to forward published ports, even without containers in it."""
+def _needs_subnet(
+    state: State, view: ClusterView, network: str, occupied: Collection[IPv4Network], expected: Collection[Slot]
+) -> bool:
+    """Whether this host needs a subnet without containers in it: to forward published ports, or for ``expected``."""
     addresses = state.network.allocation.ranges.get(network)
     leads_there = any(ingress_network(state, view, service) == network for service in ingress_versions(state, view))
-    return leads_there and addresses is not None and not is_occupied(addresses, occupied)
+    is_needed = leads_there or any(_is_in(state, slot, network) for slot in expected)
+    return is_needed and addresses is not None and not is_occupied(addresses, occupied)
 
 
 def lacks_subnet(state: State, network: str, node: NodeId) -> bool:

@@ -131,7 +131,19 @@ class Renumbering:
         occupied, lacking = networks.occupied(self._id), networks.lacking(state.holders)
         self._observe(state, occupied, now)
         histories = self._current_histories(state)
-        due = claims(state, view, slots, occupied, lacking, networks.space, histories, has_containers=bool(present))
+        arriving = (slot for move in state.data_moves.unanswered if move.target == view.node for slot in move.slots)
+        expected = (*arriving, *self._node.replicator.expected_slots(self._id))
+        due = claims(
+            state,
+            view,
+            slots,
+            occupied,
+            lacking,
+            networks.space,
+            histories,
+            has_containers=bool(present),
+            expected=expected,
+        )
         record_claims(draft, due)
         for claim in due.ranges:
             self._record_attempt(state, claim)
