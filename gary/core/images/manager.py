@@ -14,14 +14,13 @@ from gary.core.images.deployment_content import DeploymentContent
 from gary.core.images.io_requests import Keep
 from gary.core.images.mounted_files import MountedFiles
 from gary.core.images.node_interface import ContentNode
+from gary.core.images.pull_and_fetch_retries import FRESH_S
 from gary.core.images.staging import Staging
 from gary.core.images.tickets import Tickets
 from gary.model.identity import DeploymentId
 from gary.spec import Service
 from gary.transfer.base import Content, Image
 
-FRESH_S = 1.0
-"""A container is created only if its content was checked this recently, since a user may have deleted it."""
 FIRST_SWEEP_S = 60.0
 SWEEP_S = 3600.0
 """How often garbage collection runs even without changes, to remove earlier leftovers."""

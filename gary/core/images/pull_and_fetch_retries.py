@@ -23,6 +23,8 @@ from gary.model.reasons import waiting_for
 from gary.transfer.base import Content, Image, Source
 from gossip.backoff import Backoff
 
+FRESH_S = 1.0
+"""How long the result of a check counts as current. A user may delete an image or file at any time."""
 HEAD_START_S = 1.0
 """How long a registry pull runs before peers are tried as well."""
 BACKOFF = Backoff(0.25, 30.0)
@@ -148,6 +150,13 @@ class Download:
             )
         if (then or self._changed) not in self._after_check:
             self._after_check.append(then or self._changed)
+
+    def refresh(self, then: Callable[[], None]) -> None:
+        """Like ``look``, unless the last result is fresh, or a download is running, which ends with a check."""
+        if self.presence is not None and (self._is_trying or self._node.clock.now <= self.seen_at_s + FRESH_S):
+            then()
+        else:
+            self.look(then)
 
     def verify(self) -> None:
         """Like ``look``, but reconcile the deployment only if the result differs from the last one."""

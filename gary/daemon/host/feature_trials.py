@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import math
+import time
 from collections.abc import Awaitable, Callable
 
 from gary.config import AgentConfig
@@ -15,6 +17,9 @@ from gary.volumes.errors import DataError
 from gary.volumes.replication import btrfs
 from gary.volumes.replication.store_disks import ImageDisk
 
+_FRESH_S = 5.0
+"""A deploy asks twice within this time: for its plan, and for itself."""
+
 
 class FeatureTrials:
     """A trial that has passed is not repeated while the agent runs."""
@@ -25,6 +30,7 @@ class FeatureTrials:
         self._lock = asyncio.Lock()
         self._image_lock = asyncio.Lock()
         self._has_mounted_image = False
+        self._programs_worked_at = -math.inf
         self._pending: dict[Feature, Callable[[], Awaitable[str]]] = {
             Feature.FILES: self._mount_files,
             Feature.COPIES: self._copy,
@@ -40,9 +46,11 @@ class FeatureTrials:
         return found
 
     async def replication_problems(self) -> tuple[str, ...]:
-        """Return why this host cannot keep replicated data. The programs are checked each time."""
-        if problems := await sandbox_check.replication_problems():
-            return problems
+        """Return why this host cannot keep replicated data. The programs are checked again after ``_FRESH_S``."""
+        if time.monotonic() >= self._programs_worked_at + _FRESH_S:
+            if problems := await sandbox_check.replication_problems():
+                return problems
+            self._programs_worked_at = time.monotonic()
         async with self._image_lock:
             cause = "" if self._has_mounted_image else await _cause(lambda: asyncio.to_thread(self._mount_image))
             self._has_mounted_image = not cause

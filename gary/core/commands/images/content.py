@@ -23,7 +23,7 @@ async def holdings(here: CommandedNode, command: Command, deployment: Deployment
     if command["recount"]:
         content.recount_copies()
     items = {key: item for key, item in content.items.items() if key in command["keys"]}
-    await here.tasks.all_of({key: wait_for(item.look) for key, item in items.items()})
+    await here.tasks.all_of({key: wait_for(item.refresh) for key, item in items.items()})
     return {key: item.holding.value for key, item in items.items()}
 
 
