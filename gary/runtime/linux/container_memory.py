@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -15,6 +16,7 @@ from gary.runtime.linux.processes import parse_status
 
 VICTIM_SCORE: Final = 999
 """Just below a drill's score. It is unusual, so an agent recognizes the scores that it raised before a restart."""
+_STAT_SIZE_BYTES: Final = 4096
 _EXITED = (FileNotFoundError, ProcessLookupError)
 
 
@@ -42,23 +44,30 @@ def replace_oom_score(pid: int, old: int, new: int, proc: Path = PROC) -> None:
     Without ``CAP_SYS_RESOURCE``, a score can be lowered only as far as the one with which the container began.
     """
     for _ in range(2):  # A process may fork between the listing and the write.
-        for process in _process_trees({"": pid}, proc)[""]:
-            if oom_score(int(process.name), proc) == old:
-                with suppress(*_EXITED):
-                    (process / "oom_score_adj").write_text(str(new))
+        outdated = [each for each in _process_trees({"": pid}, proc)[""] if oom_score(int(each.name), proc) == old]
+        for process in outdated:
+            with suppress(*_EXITED):
+                (process / "oom_score_adj").write_text(str(new))
+        if not outdated:
+            return
 
 
 def _process_trees(pids: Mapping[str, int], proc: Path) -> dict[str, list[Path]]:
-    """Return the directories of each main process and its descendants, parents first."""
-    children: dict[int, list[Path]] = {}
-    for process in proc.glob("[0-9]*") if pids else ():
-        with suppress(*_EXITED, PermissionError):  # With ``hidepid``, those of other users cannot be read.
-            if status := parse_status((process / "stat").read_text(errors="replace")):
-                children.setdefault(status.parent, []).append(process)
+    """Return the directories of each main process and its descendants, parents first.
+
+    This reads all processes, because not every kernel has ``task/*/children``. With paths and text files, that would
+    take three times as long.
+    """
+    children: dict[int, list[str]] = {}
+    for name in filter(str.isdigit, os.listdir(proc) if pids else ()):  # noqa: PTH208
+        # With ``hidepid``, those of other users cannot be read.
+        with suppress(*_EXITED, PermissionError), open(f"{proc}/{name}/stat", "rb", buffering=0) as file:  # noqa: PTH123
+            if status := parse_status(file.read(_STAT_SIZE_BYTES).decode(errors="replace")):
+                children.setdefault(status.parent, []).append(name)
     trees = {id: [proc / str(pid)] for id, pid in pids.items()}
     for tree in trees.values():
         for process in tree:
-            tree.extend(children.pop(int(process.name), ()))
+            tree.extend(proc / name for name in children.pop(int(process.name), ()))
     return trees
 
 
