@@ -44,6 +44,7 @@ from gary.core.io.io_requests import (
     ContainerLoad,
     Dial,
     DiskFacts,
+    FindClients,
     FindDatabases,
     FindKeptState,
     FindOutsideWrites,
@@ -631,6 +632,8 @@ class Driver:
             case WatchPaths(known):
                 assert host.private_network is not None
                 host.private_network.watch(known, partial(self._answer, host, life, INSPECT_S, number))
+            case FindClients():
+                self._answer(host, life, INSPECT_S, number, host.has_clients)
             case ListRoutes():
                 assert host.private_network is not None
                 self._answer(host, life, INSPECT_S, number, host.private_network.taken_now())

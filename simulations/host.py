@@ -94,6 +94,7 @@ class Host:
     - ``sockets``: the identity and the last listing of each cluster socket, by key. They outlive the agent.
     - ``public_key``: the node key for which that driver was made.
     - ``lacks_network``: the host does not support private networks.
+    - ``has_clients``: its answer when a member asks whether a drained container is still in use.
     - ``fences``: the fences in its kernel, by ID.
     - ``lacking``: the IP addresses, devices and paths that it says it does not have, when asked for a service's needs.
     - ``subnets``: those in which it can hold a floating address. ``floating``: when each one expires, on its clock.
@@ -129,6 +130,7 @@ class Host:
     backup: MemoryStorage | None = None
     rollbacks: list[tuple[MemoryStorage, MemoryStorage]] = field(default_factory=list)
     engine_hangs: bool = False
+    has_clients: bool = True
     canary_error: str = ""
     oom_victims: dict[str, bool] = field(default_factory=dict)
     outside_writes: tuple[str, ...] = ()

@@ -77,6 +77,7 @@ HANDLERS: Final[Mapping[str, str]] = {
     "ProbeTunnel": "networks.probe_tunnel",
     "FindRouteLimits": "networks.find_route_limits",
     "WatchPaths": "networks.watch_paths",
+    "FindClients": "networks.find_clients",
     "ListRoutes": "networks.list_routes",
     "ChangeFences": "networks.change_fences",
     "ReleaseAddress": "addresses.release",

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import lru_cache
@@ -304,6 +304,17 @@ class ProbingNetwork(Protocol):
 
         A result is the size of the largest packet that makes a round trip, or 0, by the peer's probe address. Peers
         without a result yet are omitted.
+        """
+
+
+@runtime_checkable
+class TrackingNetwork(Protocol):
+    """An optional extension of ``HostNetwork``, with which Gary stops a replica as soon as it has no clients."""
+
+    async def has_clients(self, networks: Collection[str]) -> bool:
+        """Whether a client on this host may still use a container of these networks that is out of service.
+
+        It may if it is connected, or has lately used the container's own address, which it may have cached.
         """
 
 

@@ -19,7 +19,7 @@ import logging
 import math
 import shutil
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from functools import partial
@@ -29,7 +29,8 @@ from typing import Final
 from gary.network.base import NetworkFailed, NetworkSettings, PrivateNetwork, Taken, Wanted, bridge
 from gary.network.bridge_watch import BridgeWatch
 from gary.network.connections.connection_watch import ConnectionWatch
-from gary.network.connections.conntrack import delete_flows
+from gary.network.connections.conntrack import delete_flows, recent_flows
+from gary.network.connections.remaining_clients import has_clients
 from gary.network.damage_watch import CHECK_S, DamageWatch
 from gary.network.devices import (
     HOST_VETH,
@@ -191,6 +192,15 @@ class LinuxNetwork:
         valid = replace(Plan(wanted, self._settings).valid, probe_address=self._plan.valid.probe_address)
         probes = (largest_echo(self._namespace, valid, peer, self._settings.mtu) for peer in valid.peers)
         return dict(zip((peer.key for peer in valid.peers), await asyncio.gather(*probes), strict=True))
+
+    async def has_clients(self, networks: Collection[str]) -> bool:
+        valid = self._plan.valid
+        if not any(each.id in networks for each in valid.networks):
+            return False
+        try:
+            return await self._namespace.inside(lambda: has_clients(valid, networks, recent_flows()))
+        except OSError as error:
+            raise NetworkFailed(f"cannot list the router's connections: {error}") from error
 
     async def watch_paths(self, known: Mapping[str, int] | None) -> Mapping[str, int]:
         return await self._paths.changed(known)

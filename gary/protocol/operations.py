@@ -573,6 +573,9 @@ _NETWORK_NAME = (*_SALTED[:2], Field("name", text(512)), Field("engine", flag, F
 SEARCH_NETWORK: Operation[networks.SearchNetworkReply] = Operation(
     "search_network", {_NODE: "networks.name_check:answer"}, "", *_NETWORK_NAME
 )
+FIND_CLIENTS: Operation[networks.ClientsReply] = Operation(
+    "find_clients", {_MEMBER: "networks.remaining_clients:answer"}, traits=_ON_FULL_DISK
+)
 
 # Images and files
 

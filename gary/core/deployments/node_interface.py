@@ -35,7 +35,7 @@ from gary.core.nodes.cluster import Cluster
 from gary.core.nodes.inventory import Inventory
 from gary.core.nodes.reservations import HeldDeployment
 from gary.core.storage.enrolment import Enrolment
-from gary.core.tasks import Future
+from gary.core.tasks import Future, Tasks
 from gary.core.volumes.known_directories import KnownDirectories
 from gary.core.volumes.retained_data import RetainedData
 from gary.model.identity import DeploymentId, NodeId, Slot
@@ -227,6 +227,9 @@ class Replicator(Protocol):
     def reasons_to_stop(self, deployment: DeploymentId) -> Mapping[Slot, str]:
         """Return the slots whose containers must not run on this node now, each with the reason."""
 
+    def expected_slots(self, deployment: DeploymentId) -> Sequence[Slot]:
+        """Return the slots that this node may soon take over, because their home hands over or is late."""
+
     def leases(self, deployment: DeploymentId) -> dict[Slot, LeaseState]:
         """Return the state of the lease of each slot that has a fence on this node."""
 
@@ -285,6 +288,7 @@ class MemberNode(Protocol):
     past: Past
     outbox: Outbox
     questions: IoRequests
+    tasks: Tasks
     events: EventLog
     advertising: Advertising
     enrolment: Enrolment

@@ -281,6 +281,13 @@ class WatchPaths(IoRequest[Mapping[str, int] | None]):
 
 
 @dataclass(frozen=True, slots=True)
+class FindClients(IoRequest[bool]):
+    """Request for ``TrackingNetwork.has_clients``. Returns True if the driver cannot tell."""
+
+    networks: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class ListRoutes(IoRequest[Sequence[Taken]]):
     """Request to list the IP ranges that this host already uses or has routes to."""
 

@@ -37,6 +37,7 @@ from gary.core.networks.shared_networks import SharedNetworks
 from gary.core.networks.silent_peers import SilentPeers
 from gary.core.nodes.advertising import Settings
 from gary.core.nodes.cluster import Cluster
+from gary.core.tasks import Future
 from gary.model.identity import DeploymentId, NodeId, service_of
 from gary.network.base import Peer, PrivateNetwork, Taken, Wanted
 from gary.runtime.base import Attachment
@@ -137,10 +138,8 @@ class Networking:
         """The ingress ports that this host cannot forward, because it uses their network's range for something else."""
         self._revision = 0
         """How many times the desired configuration has been computed."""
-        self._applied_revision = 0
-        """How many of those configurations have been applied, or needed no change."""
-        self._announcing: set[DeploymentId] = set()
-        """The deployments whose containers begin to drain once the next revision is applied."""
+        self._awaiting: list[tuple[int, Future[None]]] = []
+        """The results of ``refresh``, each with the last revision that is too old for it."""
         self._has_applied = self._stays_ready = False
         self._is_due = False
         self._is_busy = False
@@ -232,14 +231,20 @@ class Networking:
     def announce(self, id: DeploymentId, state: State, until_s: float) -> Sequence[Wait]:
         if not self.are_on:
             return ()
-        self._announcing.add(id)
-        revision = self._revision
-        waits: list[Wait] = [lambda: self._applied_revision > revision]
+        applied = self.refresh(id)
+        applied.listen(lambda: self._evaluate(id) if id in self._deployments else None)
+        waits: list[Wait] = [lambda: applied.is_done]
         for network in self.shared(state).values():
             deployment = self._deployments[network.id]
             deployment.evaluate(self._clock.now)  # This records which local containers are healthy.
             waits.append(deployment.when_replicated(until_s))
         return waits
+
+    def refresh(self, deployment: DeploymentId) -> Future[None]:
+        """Wait until this host has tried to apply the deployment's present state. Networks must be on."""
+        self.look_soon(deployment)
+        self._awaiting.append((self._revision, applied := Future[None]()))
+        return applied
 
     def look_soon(self, deployment: DeploymentId) -> None:
         """Mark the network configuration to be computed again, because ``deployment`` or its peers may have changed."""
@@ -415,20 +420,21 @@ class Networking:
         waiting, self._waiting = self._waiting, set()
         for id in sorted(waiting & self._deployments.keys()):
             self._evaluate(id)
-        self._note_applied()
         users = Counter((*taken, *((to.protocol, to.host_port) for each in wanted.networks for to in each.ingress)))
         self._taken_ports = {port for port, count in users.items() if count > 1}
         self._publish_ports()
         if failure != self.failure:
             self.failure = failure
             self._events.tell("network", failure or "the private networks are configured correctly again")
+        self._note_applied()
         if wanted.networks or wanted.peers or failure:
             self._clock.after(again_s, partial(self._reapply, wanted))
 
     def _note_applied(self) -> None:
-        announcing, self._announcing, self._applied_revision = self._announcing, set(), self._revision
-        for id in sorted(announcing & self._deployments.keys()):
-            self._evaluate(id)
+        awaiting, self._awaiting = self._awaiting, [each for each in self._awaiting if each[0] >= self._revision]
+        for revision, applied in awaiting:
+            if revision < self._revision:
+                applied.set()
 
     def _reapply(self, applied: Wanted, now: float) -> None:
         if applied is self._applied:

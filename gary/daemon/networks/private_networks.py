@@ -14,6 +14,7 @@ from gary.core.io.fence_requests import ChangeFences, FenceRequest, PrepareLease
 from gary.core.io.io_requests import (
     AnswerNames,
     ApplyNetwork,
+    FindClients,
     FindRouteLimits,
     ListRoutes,
     ProbeTunnel,
@@ -32,6 +33,7 @@ from gary.network.base import (
     PrivateNetwork,
     ProbingNetwork,
     Taken,
+    TrackingNetwork,
     Wanted,
 )
 from gary.runtime.base import Attachment, ContainerRuntime, NetworkPreparer, NetworkRuntime
@@ -135,6 +137,11 @@ class HostNetworks:
     @_handler
     async def watch_paths(self, request: WatchPaths) -> Mapping[str, int] | None:
         return await self._network.watch_paths(request.known) if isinstance(self._network, ProbingNetwork) else None
+
+    @_handler
+    async def find_clients(self, request: FindClients) -> bool:
+        network: object = self._network
+        return not isinstance(network, TrackingNetwork) or await network.has_clients(request.networks)
 
     @_handler
     async def list_routes(self, request: ListRoutes) -> Sequence[Taken]:

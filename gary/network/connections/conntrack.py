@@ -9,7 +9,7 @@ from __future__ import annotations
 import errno
 import re
 import socket
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import reduce
@@ -26,6 +26,7 @@ _GET: Final = 0x0101
 _DELETE: Final = 0x0102
 _STATUS: Final = 3
 _SEEN_REPLY: Final = 2
+_PROTOCOL_INFO: Final = 4
 _MARK: Final = 8
 _MARK_MASK: Final = 21
 _ALL_BITS: Final = 0xFFFFFFFF
@@ -34,6 +35,8 @@ _REPLY: Final = 2
 _NESTED: Final = 0x8000
 _OPEN: Final = re.compile(b"|".join(re.escape(attribute(1, bytes([state]))) for state in (3, 4, 5)))
 """Matches the TCP states ESTABLISHED, FIN_WAIT and CLOSE_WAIT."""
+_CLOSED: Final = (bytes([7]), bytes([8]))
+"""The TCP states TIME_WAIT and CLOSE. The kernel keeps the first for two minutes."""
 
 _RESET_CLIENT, _RESET_SERVER = 0x67000000, 0x67000001
 """No private address has one of these numbers, so no replica has such a mark."""
@@ -66,7 +69,7 @@ class Direction:
 
 @dataclass(frozen=True, slots=True)
 class Connection:
-    """A tracked TCP connection. ``key`` identifies its entry."""
+    """A tracked connection. ``key`` identifies its entry."""
 
     original: Direction
     reply: Direction
@@ -158,6 +161,17 @@ def open_connections(among: Collection[Ip] | None, family: int = socket.AF_INET)
     entries = (attributes(flow[len(FAMILY) :]) for flow in flows if _OPEN.search(flow) and wanted.search(flow))
     found = (Connection(_direction(each[_ORIGINAL]), _direction(each[_REPLY]), each[_ORIGINAL]) for each in entries)
     return [each for each in found if each.original.protocol == socket.IPPROTO_TCP]
+
+
+def recent_flows() -> Iterator[tuple[Connection, bool]]:
+    """Yield each tracked IPv4 flow of any protocol, and whether it is closed. Raises ``OSError``."""
+    for flow in request(_GET, REQUEST_ALL, FAMILY):
+        parts = attributes(flow[len(FAMILY) :])
+        tcp = attributes(attributes(parts.get(_PROTOCOL_INFO, b"")).get(1, b""))
+        yield (
+            Connection(_direction(parts[_ORIGINAL]), _direction(parts[_REPLY]), parts[_ORIGINAL]),
+            tcp.get(1) in _CLOSED,
+        )
 
 
 def mark_ended(connection: Connection, *, for_client: bool) -> None:

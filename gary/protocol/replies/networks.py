@@ -1,4 +1,4 @@
-"""The reply about a shared network."""
+"""The replies about networks."""
 
 from typing import TypedDict
 
@@ -17,6 +17,10 @@ class NetworkReply(TypedDict):
     services: list[AttachedService]
     has_proxy: bool
     domains: dict[str, list[str]]
+
+
+class ClientsReply(TypedDict):
+    has_clients: bool
 
 
 class SearchNetworkReply(TypedDict):

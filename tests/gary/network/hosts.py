@@ -169,6 +169,11 @@ class Agent:
         assert isinstance(response, dict), response
         return response
 
+    def has_clients(self, *networks: str) -> bool:
+        response = self._request(("has_clients", networks))
+        assert isinstance(response, bool), response
+        return response
+
     def watch_paths(self, known: Mapping[str, int] | None) -> Mapping[str, int]:
         response = self._request(("watch_paths", known))
         assert isinstance(response, dict), response

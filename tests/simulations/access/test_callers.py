@@ -64,7 +64,7 @@ PERMITTED = {
         content_holdings content_ticket data_ticket delete_snapshot end_move end_run group_reports
         local_logs local_previous_logs local_stats measure_data move_progress offer_slots
         measure_live report resolve_run run run_backup snapshot_ticket start_run accept_findings
-        inspect_upload list_upload local_past_usage
+        inspect_upload list_upload local_past_usage find_clients
     """,
 }
 ROLES = [str(role) for role in Role]

@@ -15,6 +15,7 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.scheduling.assignment import Withdrawal
 from gary.core.deployments.updates import slot_updater
 from gary.spec import DEFAULT_NETWORK, EndpointMode, Order, Service, Spec, Update
+from simulations.driver import SHAPE_S
 from tests.simulations.support import Safely, is_whole
 from tests.simulations.traffic import EDGE, Traffic, traffic_of
 
@@ -47,8 +48,11 @@ STOPS: dict[str, Callable[[Traffic, Spec], object]] = {
         pytest.param("update", shop(replicas=1, update=Update(order=Order.START_FIRST)), id="start-first"),
     ],
 )
-def test_no_host_routes_to_a_replica_when_it_gets_its_stop_signal(stop: str, spec: Spec) -> None:
+@pytest.mark.parametrize("has_clients", [True, False], ids=["busy", "idle"])
+def test_no_host_routes_to_a_replica_when_it_gets_its_stop_signal(stop: str, spec: Spec, has_clients: bool) -> None:
     traffic = traffic_of(FRONT, spec, hosts=4)
+    for host in traffic.cluster.hosts:
+        host.has_clients = has_clients
     assert len(traffic.routed_by(traffic.one("web/1"))) >= 3
     STOPS[stop](traffic, spec)
     for _ in range(150):
@@ -78,6 +82,52 @@ def test_the_drain_time_begins_as_soon_as_the_members_have_acknowledged() -> Non
     command(traffic, "scale", services={"web": 1})
     assert traffic.cluster.run_until(lambda: bool(traffic.signals), 20.0)
     assert DRAIN_S <= traffic.signals[0].at_s - began_s < DRAIN_S + LOOK_AGAIN_S
+
+
+def drain_s(prepare=lambda traffic, other: None, spec=None) -> float:
+    """Return the time until the stop of a replica without clients. ``other`` is a host of only the shared network."""
+    traffic = traffic_of(FRONT, spec or replace(shop(), resilience=1), hosts=4)
+    members = [traffic.one(slot).host for slot in ("web/1", "web/2")]
+    for host in traffic.cluster.hosts:
+        host.has_clients = False
+    prepare(traffic, next(replica.host for replica in traffic.running() if replica.host not in members))
+    began_s = traffic.cluster.clock.now
+    command(traffic, "scale", services={"web": 1})
+    assert traffic.cluster.run_until(lambda: bool(traffic.signals), 20.0, 0.01)
+    assert traffic.signals[0].routed_by == []
+    return traffic.signals[0].at_s - began_s
+
+
+def test_a_replica_without_clients_stops_as_soon_as_all_hosts_have_applied_the_change() -> None:
+    assert drain_s() < 0.5
+
+
+def test_a_drain_ends_when_the_last_client_on_any_host_is_done() -> None:
+    def connect(traffic, other):
+        other.has_clients = True
+        traffic.cluster.clock.after(0.5, setattr, other, "has_clients", False)
+
+    assert 0.5 < drain_s(connect) < DRAIN_S
+
+
+def test_a_client_on_a_host_of_the_shared_network_gets_the_whole_drain_time() -> None:
+    assert drain_s(lambda traffic, other: setattr(other, "has_clients", True)) >= DRAIN_S
+
+
+def test_a_drain_waits_for_a_host_that_is_slow_to_apply_its_rules(monkeypatch: pytest.MonkeyPatch) -> None:
+    def slow_down(traffic, other):
+        answer = traffic.cluster.driver._answer
+
+        def late(host, life, delay_s, *rest):
+            answer(host, life, delay_s + (host is other and delay_s == SHAPE_S), *rest)
+
+        monkeypatch.setattr(traffic.cluster.driver, "_answer", late)
+
+    assert 1.0 < drain_s(slow_down) < DRAIN_S
+
+
+def test_clients_that_get_the_addresses_of_the_replicas_from_dns_get_the_whole_drain_time() -> None:
+    assert drain_s(spec=replace(shop(endpoint_mode=EndpointMode.DNSRR), resilience=1)) >= DRAIN_S
 
 
 def test_a_member_that_never_acknowledges_delays_the_stop_for_a_bounded_time() -> None:

@@ -2,8 +2,9 @@
 
 The container's promise has moved on or was withdrawn, so DNS names, service addresses and ingress ports no longer lead
 to it. Hosts need time to apply that. The stop signal is delayed until all live members have received the change, this
-host has updated its firewall rules and handed over its floating addresses, and then a little longer. There is no delay
-if no other replica is serving, because that would only lengthen the outage.
+host has updated its firewall rules and handed over its floating addresses, and then for the *drain time*. That ends
+early once every host confirms that it has applied the change, and that none of its clients still uses the container.
+There is no delay if no other replica is serving, because that would only lengthen the outage.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
+from gary.core.batching import MANY_PEERS
 from gary.core.deployments.documents.document_store import DocumentStore
 from gary.core.deployments.documents.document_sync import DocumentSync
 from gary.core.deployments.documents.state import State
@@ -21,9 +23,12 @@ from gary.core.deployments.next_evaluation import WakeUp
 from gary.core.deployments.node_interface import MemberNode
 from gary.core.deployments.scheduling.assignment import current_slots, live_members
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.model.identity import DeploymentId, Slot, service_of
+from gary.model.errors import CommandError
+from gary.model.identity import DeploymentId, NodeId, Slot, service_of
 from gary.network.cluster_socket.base import is_sticky
+from gary.protocol import operations as ops
 from gary.runtime.base import Container, ContainerState, Health
+from gary.spec import EndpointMode
 
 DRAIN_S = 2.0
 """How long a container keeps running once all members know of its stop, so load balancers and DNS caches drop it."""
@@ -39,6 +44,8 @@ ADDRESS_S_MAX = 30.0
 """That wait if another node must first take a floating address, which may need a request to a provider."""
 LOOK_AGAIN_S = 0.25
 """How often to check the waits that may not report their end, such as those for shared networks and addresses."""
+CLIENT_CHECKS_S = (0.0, 0.1, 0.2, 0.4)
+"""The pauses before each search for clients. Connections that outlast them get the whole drain time."""
 
 Wait = Callable[[], bool]
 """A function that returns whether an awaited event has happened."""
@@ -49,12 +56,13 @@ class _Drain:
     """The progress of draining one container.
 
     ``waits``: the pending acknowledgements, which time out at ``until_s``. Once all have arrived, ``waits`` is empty
-    and ``until_s`` is the end of the drain time, ``duration_s``.
+    and ``until_s`` is the end of the drain time, ``duration_s``. ``awaits_clients``: the hosts are still to be asked.
     """
 
     waits: Sequence[Wait]
     until_s: float
     duration_s: float
+    awaits_clients: bool
 
     def next_check_s(self, now: float) -> float | None:
         """Return when to check this drain again, or None if the container may be stopped now."""
@@ -100,16 +108,56 @@ class Drains:
             drain = former.get(container.id)
             duration_s = _duration_s(state, view, container)
             if drain is None and duration_s:
-                duration_s = max(duration_s, _proxy_drain_s(state, container)) if self._has_proxy() else duration_s
+                has_proxy = self._has_proxy()
+                duration_s = max(duration_s, _proxy_drain_s(state, container)) if has_proxy else duration_s
                 until_s = now + (ADDRESS_S_MAX if state.address_users else HEARING_S_MAX)
-                drain = _Drain(self._announce(until_s), until_s, duration_s)
+                drain = _Drain(
+                    self._announce(until_s), until_s, duration_s, not has_proxy and _is_tracked(state, container)
+                )
             if drain is None:
                 continue
             self._drains[container.id] = drain
             if duration_s and (check_s := drain.next_check_s(now)) is not None:
                 wake_up.by(check_s)
                 found.append(container)
+        if due := [each for each in self._drains.values() if each.awaits_clients and not each.waits]:
+            for drain in due:
+                drain.awaits_clients = False
+            self._node.tasks.start(self._end_without_clients(due))
         return found
+
+    async def _end_without_clients(self, drains: Sequence[_Drain]) -> None:
+        here = self._node
+        for pause_s in CLIENT_CHECKS_S:
+            await here.tasks.sleep(pause_s)
+            if self._id not in here.deployments:
+                return
+            if not await self._has_clients():
+                for drain in drains:
+                    drain.until_s = here.clock.now
+                if self._id in here.deployments:
+                    here.evaluate_changes(self._id)
+                return
+
+    async def _has_clients(self) -> bool:
+        """Ask the members of the application and of its shared networks. One that does not answer may have some."""
+        here, awaited = self._node, self._view().awaited
+        shared = here.networks.shared(self._network_state()).values()
+        states = {self._id: self._store.state} | {network.id: network.state for network in shared}
+        members = ((node, id) for id, state in states.items() for node in sorted(state.members))
+        asked = [(node, id) for node, id in members if node in here.cluster.alive or node in awaited]
+
+        async def ask(node: NodeId, id: DeploymentId) -> bool:
+            try:
+                reply = await here.tasks.call(node, ops.FIND_CLIENTS, {"deployment": id}, DRAIN_S)
+            except CommandError:
+                return True
+            return not isinstance(reply, dict) or reply.get("has_clients") is not False
+
+        if len(asked) > MANY_PEERS or await ask(here.node, self._id):
+            return True
+        others = {each: ask(*each) for each in asked if each != (here.node, self._id)}
+        return any((await here.tasks.all_of(others)).values())
 
     def _announce(self, until_s: float) -> Sequence[Wait]:
         """Return functions that tell whether all hosts have this node's changes. They count until ``until_s``."""
@@ -162,6 +210,12 @@ def _duration_s(state: State, view: ClusterView, container: Container) -> float:
         return 0.0  # Gary sends it no traffic.
     replicas = (other for other in current_slots(state, view) if service_of(other) == service_of(slot))
     return DRAIN_S if any(_is_served(state, view, other) for other in replicas) else 0.0
+
+
+def _is_tracked(state: State, container: Container) -> bool:
+    """Whether clients normally reach the container by a virtual IP or an ingress port, which the routers control."""
+    service = state.services.get(service_of(container.labels.slot))
+    return service is not None and service.endpoint_mode is EndpointMode.VIP and not state.address_users
 
 
 def _proxy_drain_s(state: State, container: Container) -> float:
