@@ -6,8 +6,8 @@ slots and ``MemberSearch`` the other members, ``Inviter`` invites them, and ``De
 ``Deployment`` passes inputs to these and smaller parts, and combines them in ``evaluate``.
 
 ``evaluate`` is level-triggered. After any input it reads the whole state again, decides with the functions in
-``assignment``, ``replica_order`` and ``reconciler``, writes this node's changes and requests the resulting effects. It is
-idempotent and can be called at any time. Most inputs only schedule it, so that several can share one evaluation, and
+``assignment``, ``replica_order`` and ``reconciler``, writes this node's changes and requests the resulting effects. It
+is idempotent and can be called at any time. Most inputs only schedule it, so that several can share one evaluation, and
 ``RestingSlots`` leaves out the slots that they cannot affect.
 """
 
