@@ -228,7 +228,7 @@ class Replicator(Protocol):
         """Return the slots whose containers must not run on this node now, each with the reason."""
 
     def expected_slots(self, deployment: DeploymentId) -> Sequence[Slot]:
-        """Return the slots that this node may soon take over, because their home hands over or is late."""
+        """Return the slots that their home may be about to hand over to this node."""
 
     def leases(self, deployment: DeploymentId) -> dict[Slot, LeaseState]:
         """Return the state of the lease of each slot that has a fence on this node."""

@@ -91,6 +91,8 @@ class Group:
         self._last_writes = LastWrites(self.local)
         self._scrubs = Scrubs(self.local)
         self._thinned: tuple[tuple[str, ...], float] = (), 0.0
+        self.expected_slots: Sequence[Slot] = ()
+        """The slots that the home may be about to hand over to this node."""
         self._checked_at = self._advanced_at = -math.inf
         self._going_down_at = self._relieved_by = -math.inf
         self._encoded: dict[NodeId, list[object]] = {}
@@ -183,6 +185,9 @@ class Group:
         local.note_owned()
         local.starts.observe()
         self._check_host()
+        before, self.expected_slots = self.expected_slots, local.slots if self._holder.expects_handover() else ()
+        if self.expected_slots and not before:
+            local.here.evaluate(local.deployment.id)
         self._scrubs.advance(self.home.operations.snapshot_restore)
         if must_step_down := self._must_step_down():
             # Until this home is deposed, the next one may continue from the data of a committed restore.
@@ -220,11 +225,6 @@ class Group:
             local.here.node in local.record.holders and self._holder.keeps_copies and not self._holder.may_be_needed()
         )
 
-    @property
-    def expected_slots(self) -> Sequence[Slot]:
-        """The slots that this holder may soon have to run."""
-        return () if self._checked_at == -math.inf else self.local.slots
-
     def _check_host(self) -> None:
         """Check the host of a holder that may soon take over. Repair the store once its disk works again."""
         local = self.local
@@ -233,7 +233,6 @@ class Group:
             self._checked_at = -math.inf
         elif local.now >= self._checked_at + CHECK_AGAIN_S:
             self._checked_at = local.now
-            local.here.evaluate(local.deployment.id)  # It sets up the networks of the ``expected_slots``.
             local.writes.check()
             if local.peers.home_intent is not Intent.STAYS:
                 local.save(local.saved, even_if_unchanged=True)  # Only a write shows whether it could store a vote.

@@ -25,3 +25,16 @@ def test_the_target_of_a_move_has_the_network_before_the_service_stops(replicate
     assert len(at_stop[0]) == 1
     assert not bystander.private_network.applied.networks
     assert world.safely.violations == []
+
+
+def test_the_holders_have_the_network_before_the_service_has_stopped_on_a_home_that_shuts_down():
+    world = Replicated()
+    home = world.deploy(database())
+    world.cluster.run(10.0)
+    home.timing.stop_s = (2.0, 2.0)
+    world.cluster.shut_down(home)
+    world.cluster.run(1.5)
+    assert world.serving() == [home]
+    assert all(host.private_network.applied.networks for host in world.cluster.hosts)
+    world.until_served(but=home)
+    assert world.safely.violations == []

@@ -53,6 +53,12 @@ class Holder:
         is_late = group.here.node in record.all_voters and not group.has_recent_grant()
         return is_late and group.is_due(group.wait.leases_end_at - WAIT_S / 2)
 
+    def expects_handover(self) -> bool:
+        """Whether this node is a holder, and is the target of a move or has a home that is shutting down."""
+        group, home = self._group, self._group.record.home
+        is_going_down = home in group.here.cluster.alive and not group.peers.is_staying(home)
+        return group.here.node in group.record.holders and (is_going_down or bool(group.peers.awaited_scrub))
+
     def advance(self, *, may_begin: bool) -> None:
         self._clean_up()
         self._copy()
