@@ -58,12 +58,7 @@ def drain(
         raise BadInput("--dry-run cannot be combined with --move-data", hint="use 'gary move --dry-run' for the data")
     warnings = warn_about_protection(client(context), node, as_json=as_json)
     if dry_run:
-        items = client(context).stream(ops.DRAIN, node=node, dry_run=True)
-        result = final_result(items, _as_result, "it had answered", as_json=as_json, warnings=warnings)
-        if not as_json:
-            leaving = [f"  {row['application']}/{row['slot']}" for row in result.get("leaving", ())]
-            print_stdout(f"would drain {result['name']}{', and move or stop:' if leaving else ''}", *leaving)
-            _print_staying(result)
+        _show_plan(client(context), node, warnings, as_json=as_json)
         return
     try:
         result = drain_node(client(context), node, timeout_s, moves_data=move_data, as_json=as_json, warnings=warnings)
@@ -74,6 +69,24 @@ def drain(
     if not as_json:
         print_stdout(f"drained {result['name']}")
         _print_staying(result)
+
+
+def _show_plan(agent: Client, node: str | None, warnings: Sequence[str], *, as_json: bool) -> None:
+    from gary.cli.status.protection import stuck_replicas
+
+    plans = list(filter(None, map(_as_result, agent.stream(ops.DRAIN, node=node, dry_run=True))))
+    checked: list[DrainReply] = [{**plan, "stuck": stuck_replicas(agent.call, plan)} for plan in plans]
+    result = final_result(checked, _as_result, "it had answered", as_json=as_json, warnings=warnings)
+    if as_json:
+        return
+    stuck = {f"  {row['application']}/{row['slot']}": row["reason"] for row in result.get("stuck", ())}
+    names = (f"  {row['application']}/{row['slot']}" for row in result.get("leaving", ()))
+    leaving = [name for name in names if name not in stuck]
+    print_stdout(f"would drain {result['name']}{', and move or stop:' if leaving else ''}", *leaving)
+    if stuck:
+        lines = (f"{name}: {reason}" for name, reason in stuck.items())
+        print_stdout("no other host can take these replicas, so the drain would not finish:", *lines)
+    _print_staying(result)
 
 
 def _as_result(item: "DrainReply | DrainItem | Gap") -> "DrainReply | None":

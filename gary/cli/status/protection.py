@@ -25,6 +25,7 @@ from gary.protocol import operations as ops
 if TYPE_CHECKING:
     from gary.cli.status.loss_types import NamedLoss, ReplicaLoss
     from gary.protocol.replies.deploy import DeployReply, HostLossRow
+    from gary.protocol.replies.nodes import AnchoredSlot, DrainReply
     from gary.protocol.replies.status import PsReply
 
 CAPACITY_NOT_CHECKED = "not checked: the capacity that other applications need; see 'gary what-if'"
@@ -130,3 +131,18 @@ def removal_warnings(call: Call, node: str | None) -> Sequence[str]:
         return []  # The command itself refuses a node that is unknown or down.
     unchecked = (f"in the check for lost protection, {line}" for line in facts.left_out)
     return [*protection_lines(facts.protection_without(gone)), *unchecked]
+
+
+def stuck_replicas(call: Call, drain: DrainReply) -> list[AnchoredSlot]:
+    """Return the replicas of a drain's dry run that no other host can take. Raises ``CommandError``."""
+    if not (leaving := {(row["application"], row["slot"]) for row in drain.get("leaving", ())}):
+        return []
+    facts = cluster_facts(call)
+    # A drain invites new members, which the loss of the only member cannot do.
+    unshared = {each["name"] for each in facts.applications if len(each["members"]) == 1 < len(facts.names)}
+    return [
+        {"application": row["application"], "slot": row["slot"], "reason": row["reason"]}
+        for row in facts.loss([drain["node"]])["replicas"]
+        if (row["application"], row["slot"]) in leaving and row["application"] not in unshared
+        if row["outcome"] in (Outcome.DOES_NOT_FIT, Outcome.STAYS_DOWN)
+    ]

@@ -165,6 +165,7 @@ class DrainItem(TypedDict):
 @final
 class DrainReply(TypedDict):
     """An undrain has none of the optional fields. Only a dry run has ``leaving``: the replicas to move or stop.
+    The client adds ``stuck``: those of them that no other host can take.
 
     In ``withheld``, the agent locates the deployments whose slots it may not see. The client asks those for their
     ``staying`` slots, and leaves the IDs of the ones that refuse.
@@ -175,6 +176,7 @@ class DrainReply(TypedDict):
     drained: bool
     warnings: NotRequired[list[str]]
     leaving: NotRequired[list[StayingSlot]]
+    stuck: NotRequired[list[AnchoredSlot]]
     staying: NotRequired[list[StayingSlot]]
     anchored: NotRequired[list[AnchoredSlot]]
     withheld: NotRequired[list[Location | str]]

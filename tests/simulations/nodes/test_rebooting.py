@@ -224,3 +224,21 @@ def test_a_dry_run_of_a_drain_names_what_would_move_and_stay() -> None:
     title = "these stateful replicas stay there, and are down while the host is down:"
     assert output.splitlines() == [f"would drain {name}, and move or stop:", *leaving, title, "  shop/files/1"]
     assert (code, cluster.started(), drained(cluster)) == (0, before, [])
+
+
+def test_a_dry_run_of_a_drain_names_the_replicas_that_the_drain_cannot_move() -> None:
+    published = Service("edge", image="img", replicas=3, ports=(Port(80, host=9001),))
+    limited = Service("limited", image="img", replicas=3, replicas_per_node_max=1)
+    cluster = Watched(published, limited, replace(WEB, replicas=3)).cluster
+    host = cluster.hosts[0]
+    edge, capped, web = (f"shop/{slot}" for slot, where in sorted(cluster.running().items()) if where == [host.name])
+    _, output = run_gary(cluster, host, "drain", "--dry-run", errors=io.StringIO())
+    assert output.splitlines() == [
+        f"would drain {host.name}, and move or stop:",
+        f"  {web}",
+        "no other host can take these replicas, so the drain would not finish:",
+        f"  {edge}: another replica there has the host port 9001",
+        f"  {capped}: the limit of replicas per node (1) is reached",
+    ]
+    assert run_gary(cluster, host, "drain", "--timeout", "20", errors=io.StringIO())[0] == 1
+    assert [f"shop/{slot}" for slot, where in sorted(cluster.running().items()) if host.name in where] == [edge, capped]

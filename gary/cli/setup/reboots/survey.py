@@ -45,18 +45,12 @@ def workload_of(host: Host, groups: Sequence[Group], targets: set[str]) -> Workl
     assert host.facts.agent is not None
     drain: DrainReply = host.shell.gary("drain", "--dry-run")
     loss: Loss = host.shell.gary("what-if", host.facts.agent.node)
-    ps: PsReply = host.shell.gary("ps")
-    # A drain invites new members, which the loss of the only member cannot do.
-    unshared = {row["name"] for row in ps["deployments"] if len(row["members"]) == 1}
     predicted = {_name(row): row for row in loss["replicas"]}
     leaving = [predicted[name] for name in map(_name, drain.get("leaving", ())) if name in predicted]
     ending = frozenset(_name(row) for row in leaving if row["outcome"] == Outcome.ENDS)
-    stuck = {
-        _name(row): f"{NO_OTHER_HOST}: {row['reason']}" if targets - {host.name} else NO_OTHER_HOST
-        for row in leaving
-        if not targets - {host.name}
-        or (row["outcome"] in (Outcome.DOES_NOT_FIT, Outcome.STAYS_DOWN) and row["application"] not in unshared)
-    }
+    stuck = {_name(row): f"{NO_OTHER_HOST}: {row['reason']}" for row in drain.get("stuck", ())}
+    if not targets - {host.name}:
+        stuck = dict.fromkeys(map(_name, leaving), NO_OTHER_HOST)
     with_data = {_name(row): _why_data_stays(predicted.get(_name(row))) for row in drain.get("staying", ())}
     anchored = {_name(row): row["reason"] for row in drain.get("anchored", ())}
     bound = {_name(row) for row in drain.get("staying", ()) if row.get("needs_host")}

@@ -238,6 +238,13 @@ def per_node_max(service: Service) -> int:
     return min(limits, default=0)
 
 
+def why_full(service: Service) -> str:
+    """Return why a node that has ``per_node_max`` replicas takes no further one."""
+    if port := next((port.host for port in service.ports if port.host), None):
+        return f"another replica there has the host port {port}"
+    return f"the limit of replicas per node ({service.replicas_per_node_max}) is reached"
+
+
 def distribute(
     vacancies: Sequence[Vacancy],
     node_resources: Sequence[AvailableResources],
@@ -391,7 +398,7 @@ def _refusal_for(vacancy: Vacancy, needed: Requirement, available: AvailableReso
         return reason
     limit = per_node_max(vacancy.service)
     if limit and kept_here >= limit:
-        return f"the limit of replicas per node ({limit}) is reached"
+        return why_full(vacancy.service)
     return refusal(needed, available)
 
 

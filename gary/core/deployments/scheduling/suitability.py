@@ -26,6 +26,7 @@ from gary.core.deployments.scheduling.placement import (
     refusal,
     requirement,
     supports,
+    why_full,
 )
 from gary.core.deployments.scheduling.slot_needs import needs_of
 from gary.core.deployments.volumes.data_mounts import share_data
@@ -147,7 +148,7 @@ def refusal_to_receive(state: State, slots: Sequence[Slot], room: AvailableResou
         service = state.services[service_of(slot)]
         limit, needed = per_node_max(service), slot_requirement(state, slot)
         if limit and replicas.count(service.name) >= limit:
-            return f"the limit of replicas per node ({limit}) is reached"
+            return why_full(service)
         if reason := refusal(needed, room):
             return reason
         room = after(room, needed)
