@@ -127,7 +127,7 @@ class HostContent:
         deployment, content, cache = request.deployment, request.content, self.open_cache()
         async with cache.protect(deployment, (content,), loads=request.loads):
             if request.loads and isinstance(content, Image):
-                is_there = await self._is_loaded(content)
+                is_there = not request.sources and await self._is_loaded(content)  # The worker looks too.
             else:
                 is_there = (await cache.find(deployment, content)).is_stored
             if not is_there:

@@ -14,7 +14,8 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, nullcontext
+from contextvars import Context
 
 from gary.docker_client.client import EngineError
 from gary.transfer.base import Blob, Content, Image, Source
@@ -90,7 +91,11 @@ class Downloads:
         With ``loads``, load the image into the engine, and download only the layers that the engine lacks.
         """
         key = key_of(content)
-        with self.lock(deployment, content), closing(Sources(self.partials, key, sources, self._timeout_s)) as peers:
+        with (
+            self.lock(deployment, content),
+            closing(Sources(self.partials, key, sources, self._timeout_s)) as peers,
+            self._remembering(),
+        ):
 
             def get(digests: Iterable[str]) -> None:
                 for digest in digests:
@@ -155,9 +160,14 @@ class Downloads:
                     self._store.keep(deployment, contents)
 
     def _export(self, deployment: str, content: Content) -> None:
-        if isinstance(content, Image) and self.engine is not None and self.engine.has(content):
-            with self.lock(deployment, content):
-                export(self.partials, self.engine, deployment, content)
+        with self._remembering():
+            if isinstance(content, Image) and self.engine is not None and self.engine.has(content):
+                with self.lock(deployment, content):
+                    export(self.partials, self.engine, deployment, content)
+
+    def _remembering(self) -> AbstractContextManager[None]:
+        """``_feed`` changes the images, so it must run in another context."""
+        return nullcontext() if self.engine is None else self.engine.remembering()
 
     def _is_from_engine(self, deployment: str, image: Image, *, loads: bool, has_sources: bool) -> bool:
         """Whether the local engine has the image, so that no download is needed. Unless ``loads``, also export it."""
@@ -185,7 +195,7 @@ class Downloads:
         present = self.engine.present_layers(layers)
         is_finished = threading.Event()
         with ThreadPoolExecutor(1) as pool:
-            loading = pool.submit(self._feed, deployment, image, configuration, present, is_finished)
+            loading = pool.submit(Context().run, self._feed, deployment, image, configuration, present, is_finished)
             try:
                 get(layers[present:])
             finally:
@@ -200,7 +210,7 @@ class Downloads:
                     raise
                 present = 0
             get(layers[present:])
-            self._feed(deployment, image, configuration, present, is_finished)
+            Context().run(self._feed, deployment, image, configuration, present, is_finished)
         self.partials.count("loads")
 
     def _feed(

@@ -8,8 +8,9 @@ import hashlib
 import itertools
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextvars import ContextVar
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 from urllib.parse import quote
 
 from gary.docker_client.client import EngineApi, EngineError, Response, engine_errors, error_message
@@ -24,6 +25,7 @@ ARCHIVE_TIMEOUT_S: Final = 1800.0
 """The socket timeout for saving and loading images. An engine sends nothing while it packs or unpacks an image."""
 COMPARED_MAX: Final = 200
 """How many of the engine's newest images are searched for a matching image or for shared layers."""
+T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +51,28 @@ class Engine(EngineApi):
         """Maps the digest of an image config to the ID under which the containerd image store was seen to hold it."""
         self._layers = functools.lru_cache(COMPARED_MAX)(self._layers_of)
         self._copy_lock = threading.Lock()
+        self._base: tuple[tuple[str, ...], list[archives.Document]] = (), []
+        """The layers that ``present_layers`` has last found, and their blobs."""
+        self._answers: ContextVar[dict[str, Any] | None] = ContextVar("answers", default=None)
+
+    @contextlib.contextmanager
+    def remembering(self) -> Iterator[None]:
+        """Let this context list the images and inspect each only once in the block, which must load or remove none.
+
+        The containerd image store takes tens of milliseconds for each answer.
+        """
+        token = self._answers.set({})
+        try:
+            yield
+        finally:
+            self._answers.reset(token)
+
+    def _remembered(self, key: str, ask: Callable[[], T]) -> T:
+        answers = self._answers.get()
+        if answers is None:
+            return ask()
+        answer: T = answers[key] if key in answers else answers.setdefault(key, ask())
+        return answer
 
     @engine_errors()
     def look(self, name: str, engine_id: str = "") -> Pin | None:
@@ -146,7 +170,9 @@ class Engine(EngineApi):
         ``layers`` are diff IDs. Podman does not allow skipping.
         """
         if self._has_containerds_store:
-            return len(self._blobs_for(layers, self._summary_from_files))
+            base = self._blobs_for(layers, self._summary_from_files)
+            self._base = tuple(layers[: len(base)]), base
+            return len(base)
         return 0 if self.is_podman else max(self._shared_layers(layers).values(), default=0)
 
     def _shared_layers(self, layers: Sequence[str]) -> dict[str, int]:
@@ -228,7 +254,9 @@ class Engine(EngineApi):
         if not present or not self._has_containerds_store:
             self._load_archive(image, archives.archive(name, configuration, layer, present))
             return
-        base = self._blobs_for(layers[:present], self._summary_from_files)
+        known, base = self._base
+        if known != tuple(layers[:present]):
+            base = self._blobs_for(layers[:present], self._summary_from_files)
         if len(base) == present:
             self._load_archive(image, archives.archive_on(base, name, configuration, layer))
             # The engine accepts an image whose base was removed meanwhile. Docker 29 even lists all its layers.
@@ -282,7 +310,8 @@ class Engine(EngineApi):
 
     def _newest(self) -> list[Mapping[str, Any]]:
         """Return the engine's image list (``GET /images/json``), newest first."""
-        return sorted(self.query("GET", "/images/json"), key=lambda entry: -entry.get("Created", 0))
+        listed = self._remembered("/", lambda: self.query("GET", "/images/json"))
+        return sorted(listed, key=lambda entry: -entry.get("Created", 0))
 
     @engine_errors()
     def _layers_of(self, id: str) -> tuple[str, ...]:
@@ -317,7 +346,7 @@ class Engine(EngineApi):
 
     def inspect(self, name: str) -> Mapping[str, Any] | None:
         """Return the ``docker inspect`` data of the image with this name or ID, or None if the engine has none."""
-        return self.inspect_image(image_identity.exact_name(name))
+        return self._remembered(name, lambda: self.inspect_image(image_identity.exact_name(name)))
 
     def has_volume(self, name: str) -> bool:
         try:

@@ -105,6 +105,24 @@ def test_a_built_image_is_local_and_known_by_its_configurations_after_one_export
     assert engine.present_layers([digest_of(LAYERS["amd64"][0])]) == 0
 
 
+def test_the_engine_gets_each_question_once_while_the_answers_are_remembered(docker: FakeDocker) -> None:
+    engine = Engine(docker.url)
+    engine.look("web:1")
+
+    def ask() -> list[str]:
+        docker.requests.clear()
+        assert engine.has(IMAGE)
+        assert engine.id_of(IMAGE)
+        engine.present_layers([digest_of(LAYERS["amd64"][0])])
+        return list(docker.requests)
+
+    ask()
+    with engine.remembering():
+        first, second = ask(), ask()
+    assert (len(first), second) == (len(set(first)), [])
+    assert len(ask()) > len(first)
+
+
 def test_a_pulled_image_has_its_registrys_digest(docker: FakeDocker) -> None:
     docker.answers[SAVE] = tar_of(oci_layout("web:1", LAYERS, source="docker.io"))
     assert Engine(docker.url).look("web:1") == Pin(Origin.PRIVATE, VARIANTS, ID)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import io
 import json
@@ -87,6 +88,9 @@ class FakeEngine:
         self.saves = 0
         self.present = 0
         self.read_bytes = 0
+
+    def remembering(self):
+        return contextlib.nullcontext()
 
     def has(self, image: Image) -> bool:
         return image in self.built
