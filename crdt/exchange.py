@@ -109,9 +109,13 @@ class Exchange:
         repeat.
         """
         self._forget_others(fellows)
-        if len(fellows) <= self._config.push_all_max:
+        if self.pushes_to_all(fellows):
             return _to_each(sorted(fellows), Push(PushPurpose.PUBLISH, (change,)))
         return _to_each(self._sample_peers(fellows), Push(PushPurpose.SPREAD, (change,)))
+
+    def pushes_to_all(self, fellows: Sequence[str]) -> bool:
+        """Whether ``publish`` reaches all ``fellows`` itself. Peers do not confirm a change from a relay."""
+        return len(fellows) <= self._config.push_all_max
 
     def compare(self, fellows: Sequence[str]) -> list[Outgoing]:
         """Return messages that send this replica's heads (latest change hashes) to a few random peers, to detect

@@ -84,6 +84,15 @@ def test_the_drain_time_begins_as_soon_as_the_members_have_acknowledged() -> Non
     assert DRAIN_S <= traffic.signals[0].at_s - began_s < DRAIN_S + LOOK_AGAIN_S
 
 
+@pytest.mark.long
+def test_a_drain_begins_at_once_although_most_members_get_the_change_from_a_relay() -> None:
+    traffic = traffic_of(Spec("shop", (Service("web", image="web:1", replicas=14),)), hosts=14)
+    began_s = traffic.cluster.clock.now
+    command(traffic, "scale", services={"web": 13})
+    assert traffic.cluster.run_until(lambda: bool(traffic.signals), 20.0)
+    assert DRAIN_S <= traffic.signals[0].at_s - began_s < DRAIN_S + 0.5
+
+
 def drain_s(prepare=lambda traffic, other: None, spec=None) -> float:
     """Return the time until the stop of a replica without clients. ``other`` is a host of only the shared network."""
     traffic = traffic_of(FRONT, spec or replace(shop(), resilience=1), hosts=4)

@@ -163,6 +163,8 @@ class Drains:
         """Return functions that tell whether all hosts have this node's changes. They count until ``until_s``."""
         self._node.networks.look_soon(self._id)  # Shared networks must learn which containers are about to stop.
         replicated = self.when_replicated(until_s, then=lambda: self._node.evaluate_changes(self._id))
+        if self._sync.uses_relays:
+            self._sync.ask_for_acknowledgements(self._node.clock.now)
         waits = replicated, *self._node.networks.announce(self._id, self._network_state(), until_s)
         return *waits, lambda: not self._node.addresses.is_handing_over(self._id)
 

@@ -262,9 +262,14 @@ class DocumentSync:
         """Ask one member for the changes that this node is missing."""
         self._send([self._exchange.probe(peer)], now)
 
+    @property
+    def uses_relays(self) -> bool:
+        """Whether there are so many members that most get this node's changes from others."""
+        return not self._exchange.pushes_to_all(self._peers.live())
+
     def ask_for_acknowledgements(self, now: float) -> None:
-        """Members acknowledge a change only to its author. So ask them, unless this node is about to push one."""
-        for peer in () if self._store.unwritten else self._peers.live():
+        """Members acknowledge a change only to its author. So ask them, unless this node is about to push to all."""
+        for peer in () if self._store.unwritten and not self.uses_relays else self._peers.live():
             if not self.is_stored_by(peer):
                 self.probe(peer, now)
 
