@@ -56,10 +56,10 @@ def drain(
     """
     if dry_run and move_data:
         raise BadInput("--dry-run cannot be combined with --move-data", hint="use 'gary move --dry-run' for the data")
-    warnings = warn_about_protection(client(context), node, as_json=as_json)
     if dry_run:
-        _show_plan(client(context), node, warnings, as_json=as_json)
+        _show_plan(client(context), node, as_json=as_json)
         return
+    warnings = warn_about_protection(client(context), node, as_json=as_json)
     try:
         result = drain_node(client(context), node, timeout_s, moves_data=move_data, as_json=as_json, warnings=warnings)
     except KeyboardInterrupt:
@@ -71,14 +71,20 @@ def drain(
         _print_staying(result)
 
 
-def _show_plan(agent: Client, node: str | None, warnings: Sequence[str], *, as_json: bool) -> None:
-    from gary.cli.status.protection import stuck_replicas
+def _show_plan(agent: Client, node: str | None, *, as_json: bool) -> None:
+    from gary.cli.status.protection import stuck_replicas, warnings_without
+    from gary.cli.status.what_if_facts import cluster_facts
 
+    if not node:
+        agent.require_one_host()
     plans = list(filter(None, map(_as_result, agent.stream(ops.DRAIN, node=node, dry_run=True))))
-    checked: list[DrainReply] = [{**plan, "stuck": stuck_replicas(agent.call, plan)} for plan in plans]
+    facts = cluster_facts(agent.call)
+    warnings = warnings_without(facts, node)
+    checked: list[DrainReply] = [{**plan, "stuck": stuck_replicas(facts, plan)} for plan in plans]
     result = final_result(checked, _as_result, "it had answered", as_json=as_json, warnings=warnings)
     if as_json:
         return
+    print_warnings(warnings)
     stuck = {f"  {row['application']}/{row['slot']}": row["reason"] for row in result.get("stuck", ())}
     names = (f"  {row['application']}/{row['slot']}" for row in result.get("leaving", ()))
     leaving = [name for name in names if name not in stuck]

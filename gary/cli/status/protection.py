@@ -118,9 +118,12 @@ def _shortfall(lost: str, row: ReplicaLoss) -> str:
 def removal_warnings(call: Call, node: str | None) -> Sequence[str]:
     """Return which services have less protection without ``node``, or without the agent's own node."""
     try:
-        facts = cluster_facts(call)
+        return warnings_without(cluster_facts(call), node)
     except CommandError as error:
         return [f"cannot check which applications lose protection: {error.message}"]
+
+
+def warnings_without(facts: ClusterFacts, node: str | None) -> Sequence[str]:
     try:
         gone = (
             facts.lost_nodes([node], ())
@@ -133,11 +136,9 @@ def removal_warnings(call: Call, node: str | None) -> Sequence[str]:
     return [*protection_lines(facts.protection_without(gone)), *unchecked]
 
 
-def stuck_replicas(call: Call, drain: DrainReply) -> list[AnchoredSlot]:
-    """Return the replicas of a drain's dry run that no other host can take. Raises ``CommandError``."""
-    if not (leaving := {(row["application"], row["slot"]) for row in drain.get("leaving", ())}):
-        return []
-    facts = cluster_facts(call)
+def stuck_replicas(facts: ClusterFacts, drain: DrainReply) -> list[AnchoredSlot]:
+    """Return the replicas of a drain's dry run that no other host can take."""
+    leaving = {(row["application"], row["slot"]) for row in drain.get("leaving", ())}
     # A drain invites new members, which the loss of the only member cannot do.
     unshared = {each["name"] for each in facts.applications if len(each["members"]) == 1 < len(facts.names)}
     return [
