@@ -127,6 +127,7 @@ class Member:
             is_reclaiming=lambda deployment, slot: False,
             health=lambda id: (),
             leases=lambda id: {},
+            expected_slots=lambda deployment: (),
             reasons_to_stop=lambda id: {},
             lack=lambda *_: None,
             mounts=lambda *_: None,
