@@ -248,7 +248,7 @@ class _SourceLoader(SourceFileLoader):
 
 
 def _trim(definitions: Iterable[object], module: str, scope: str = "") -> None:
-    """Free the annotations of the functions that ``module`` defines, and the docstrings of its classes.
+    """Free the annotations of the functions that ``module`` defines, and its classes' docstrings and copied methods.
 
     Python 3.14 keeps a second function for each annotated one, which adds a quarter to the memory of Gary's code.
     """
@@ -261,6 +261,10 @@ def _trim(definitions: Iterable[object], module: str, scope: str = "") -> None:
             _trim([each.fget, each.fset], module)
         elif isinstance(each, type) and (each.__module__, each.__qualname__) == (module, scope + each.__name__):
             each.__doc__ = None
+            if "__dataclass_fields__" in vars(each):
+                from gary.system.dataclass_methods import share_methods
+
+                share_methods(each)
             _trim(vars(each).values(), module, f"{each.__qualname__}.")
 
 
