@@ -148,7 +148,7 @@ class MemoryTransport:
             self._count["dropped_expelled"] += sum(map(len, self._queues.pop(peer)))
 
     def counters(self) -> Mapping[str, int]:
-        """Return the traffic counters since the start, by name. ``network_fields`` is the number now open."""
+        """Return the traffic counters since the start, by name. ``connections`` is the number now open."""
         return {**self._count, "connections": len(self._connections)}
 
     async def renew(self, credentials: Credentials) -> None:

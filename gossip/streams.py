@@ -196,7 +196,7 @@ class StreamTransport(ABC):
         self._discard(node, "dropped_expelled")
 
     def counters(self) -> Mapping[str, int]:
-        """Return the traffic counters since the start, by name. ``network_fields`` is the current number of streams."""
+        """Return the traffic counters since the start, by name. ``connections`` is the current number of streams."""
         return {**self._traffic.count, "connections": len(self._streams)}
 
     def count(self, counter: str) -> None:

@@ -22,7 +22,7 @@ class Hosts:
 
     - ``zone``: if empty, the hosts are spread over all zones. Within a zone they are spread over its racks.
     - ``joins_s``: when they start joining, all within ``within_s``. None means they are members from the start.
-    - ``release``: the released Gary version that they run. If empty, they run the current code and report ``version``.
+    - ``version``: the version of Gary that they report.
     - ``speaks``: the highest node-to-node protocol version that they support.
     - ``vouch``: whether they may hold the cluster's CA key. ``btrfs``: whether they can keep snapshots.
     """
