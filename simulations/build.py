@@ -58,7 +58,7 @@ def build(scenario: Scenario) -> tuple[Cluster, list[tuple[Host, Hosts]]]:
                 version=group.version,
                 vouches=group.vouch,
             )
-            host.lacks_btrfs = not group.btrfs
+            host.lacks_btrfs, host.has_clients = not group.btrfs, group.clients
             host.speaks = VersionRange(VERSIONS.lowest, group.speaks)
             engines, disks = scenario.engines, scenario.disks
             host.timing.pull_s, host.timing.start_s, host.timing.stop_s = (

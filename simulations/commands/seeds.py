@@ -119,12 +119,17 @@ def run(options: argparse.Namespace) -> int:
 
 def plain_cluster(seed: int, nodes: int = 20, for_s: float = 120.0) -> Overrides:
     """Return the overrides of a default cluster with random faults for ``seed``."""
-    return Overrides(nodes, for_s=for_s, seed=seed, chance=True, sets=(_deployments(nodes // 5),))
+    return Overrides(nodes, for_s=for_s, seed=seed, chance=True, sets=(_deployments(nodes // 5), *_clients(seed)))
 
 
 def bad_day(seed: int) -> Overrides:
     """Return the overrides of the ``bad-day`` scenario for an odd ``seed``."""
-    return Overrides(seed=seed)
+    return Overrides(seed=seed, sets=_clients(seed))
+
+
+def _clients(seed: int) -> tuple[tuple[str, str], ...]:
+    """A third of the seeds have hosts without open connections, where drains end early."""
+    return () if seed % 3 else (("hosts.0.clients", "false"),)
 
 
 def replicated_data(seed: int) -> Overrides:

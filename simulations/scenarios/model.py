@@ -25,6 +25,7 @@ class Hosts:
     - ``version``: the version of Gary that they report.
     - ``speaks``: the highest node-to-node protocol version that they support.
     - ``vouch``: whether they may hold the cluster's CA key. ``btrfs``: whether they can keep snapshots.
+    - ``clients``: whether their clients keep using a replica that is about to stop, for the whole drain time.
     """
 
     count: int = 1
@@ -39,6 +40,7 @@ class Hosts:
     speaks: int = VERSIONS.highest
     vouch: bool = True
     btrfs: bool = True
+    clients: bool = True
     architecture: str = "x86_64"
 
 
