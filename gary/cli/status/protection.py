@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from gary.cli.exit_codes import AgentUnreachable
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
     from gary.cli.status.loss_types import NamedLoss, ReplicaLoss
     from gary.protocol.replies.deploy import DeployReply, HostLossRow
     from gary.protocol.replies.nodes import AnchoredSlot, DrainReply
+    from gary.protocol.replies.placement import PlacementReply
     from gary.protocol.replies.status import PsReply
 
 CAPACITY_NOT_CHECKED = "not checked: the capacity that other applications need; see 'gary what-if'"
@@ -140,10 +142,13 @@ def stuck_replicas(facts: ClusterFacts, drain: DrainReply) -> list[AnchoredSlot]
     """Return the replicas of a drain's dry run that no other host can take."""
     leaving = {(row["application"], row["slot"]) for row in drain.get("leaving", ())}
     # A drain invites new members, which the loss of the only member cannot do.
-    unshared = {each["name"] for each in facts.applications if len(each["members"]) == 1 < len(facts.names)}
+    invited: list[PlacementReply] = [
+        {**each, "members": [*facts.names]} if each["members"] == [drain["node"]] else each
+        for each in facts.applications
+    ]
     return [
         {"application": row["application"], "slot": row["slot"], "reason": row["reason"]}
-        for row in facts.loss([drain["node"]])["replicas"]
-        if (row["application"], row["slot"]) in leaving and row["application"] not in unshared
+        for row in replace(facts, applications=invited).loss([drain["node"]])["replicas"]
+        if (row["application"], row["slot"]) in leaving
         if row["outcome"] in (Outcome.DOES_NOT_FIT, Outcome.STAYS_DOWN)
     ]

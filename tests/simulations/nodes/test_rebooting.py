@@ -19,7 +19,7 @@ from simulations.faults.replication import OFTEN
 from tests.simulations.nodes.rebooted_hosts import RebootedHosts
 from tests.simulations.replicated import VOLUME, Replicated
 from tests.simulations.simulated_cli import run_gary
-from tests.simulations.support import is_whole, per_host, settled, soak
+from tests.simulations.support import cluster_of, is_whole, per_host, settled, soak
 
 pytestmark = pytest.mark.long
 
@@ -242,3 +242,22 @@ def test_a_dry_run_of_a_drain_names_the_replicas_that_the_drain_cannot_move() ->
     ]
     assert run_gary(cluster, host, "drain", "--timeout", "20", errors=io.StringIO())[0] == 1
     assert [f"shop/{slot}" for slot, where in sorted(cluster.running().items()) if host.name in where] == [edge, capped]
+
+
+def test_a_dry_run_names_the_replica_that_cannot_leave_the_only_member_of_its_application() -> None:
+    cluster = cluster_of(3, 1)
+    host = cluster.hosts[0]
+    pinned = Service("pinned", image="img", constraints=(Constraint("node.hostname", True, host.name),))
+    free = Service("web", image="img")
+    settled(cluster, Spec("shop", (pinned,), resilience=1))
+    cluster.answer(cluster.hosts[1], "drain", {})
+    cluster.answer(cluster.hosts[2], "drain", {})
+    settled(cluster, Spec("shop", (pinned, free), resilience=1))
+    cluster.answer(cluster.hosts[1], "undrain", {})
+    cluster.run(5.0)
+    assert [each for each in cluster.hosts if each.agent.deployments] == [host]
+
+    _, output = run_gary(cluster, host, "drain", "--dry-run", "--json", errors=io.StringIO())
+    assert [row["slot"] for row in json.loads(output)["stuck"]] == ["pinned/1"]
+    assert run_gary(cluster, host, "drain", "--timeout", "20", errors=io.StringIO())[0] == 1
+    assert cluster.running() == {"pinned/1": [host.name], "web/1": [cluster.hosts[1].name]}
