@@ -79,7 +79,8 @@ def test_a_running_job_and_a_container_of_an_earlier_release_are_a_problem_until
     before = web(cluster)
     switch(cluster, is_on=True)
     assert web(cluster) == before
-    assert problems(cluster) == [("no_network", "run: gary restart shop/web --recreate")]
+    fix = "run 'gary restart shop/web --recreate', which deletes the files outside the service's mounts"
+    assert problems(cluster) == [("no_network", fix)]
     cluster.answer(cluster.hosts[0], "restart", {"app": "shop", "service": "web", "recreate": True})
     cluster.run(30.0)
     assert status(cluster)["state"] == "whole"

@@ -148,6 +148,16 @@ def test_doctor_reports_host_routes_that_overlap_the_network_range() -> None:
         assert verdict == "ok" or (route in found[1] and "network_range" in found[1])
 
 
+def test_doctor_says_to_remove_a_route_into_a_network_because_the_network_keeps_its_range() -> None:
+    cluster = running()
+    host = cluster.hosts[0]
+    network_of(host).routes = (network_of(host).applied.networks[0].addresses,)
+    (found,) = (each for each in cluster.answer(host, "doctor")["findings"] if each["check"] == "range")
+    assert found["remedy"].startswith("remove or narrow those routes")
+    network_of(host).routes = ()
+    assert [verdict for verdict, _ in findings(cluster, host, "range")] == ["ok"]
+
+
 @pytest.mark.long
 def test_a_restarted_agent_serves_all_dns_names_before_it_reaches_a_peer_and_changes_nothing_else() -> None:
     cluster = running(replace(SHOP, services=(Service("all", image="all", mode=Mode.GLOBAL), *SHOP.services)))

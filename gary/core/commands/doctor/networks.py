@@ -98,7 +98,7 @@ def ranges(facts: HostFacts) -> Iterable[Finding]:
             Severity.PROBLEM,
             what,
             "some of these addresses are unreachable until the private network moves to another range",
-            remedy,
+            "remove or narrow those routes; a new network_range applies only to new networks",
         )
     elif within:
         what = f"this host's routes to {listed(within)} overlap the network_range {known.space}"

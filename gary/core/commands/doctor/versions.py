@@ -17,7 +17,8 @@ def versions(facts: HostFacts) -> Iterable[Finding]:
     if facts.unsupported_frames:
         what = f"received {facts.unsupported_frames} messages with an unsupported protocol version"
         why = "nodes with different protocol versions cannot communicate"
-        yield Finding("versions", Severity.PROBLEM, what, why, _UPGRADE_OLDER)
+        remedy = f"{_UPGRADE_OLDER}; then restart this agent, which resets the count"
+        yield Finding("versions", Severity.PROBLEM, what, why, remedy)
     if facts.peers is None:
         return
     refused = [peer for peer in facts.peers if peer.is_refused]

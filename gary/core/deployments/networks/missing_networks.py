@@ -86,18 +86,19 @@ class MissingNetworks:
         """Return the cause and the fix. They are empty if the container misses nothing, or no member has networks."""
         here, slot = self._node, container.labels.slot
         recreate = shell_command("gary restart {}/{} --recreate", state.name, service.name)
+        recreate = f"run '{recreate}', which deletes the files outside the service's mounts"
         has_lost_them = is_attached(container) and not here.networks.are_on  # Its DNS server is gone too.
         is_missed = has_lost_them or service.name in state.network.connected_services
         if not is_missed or here.engines.runtime_of(container.id) != RuntimeName.DOCKER:
             return "", ""
         if are_on:
             cause = f"{slot} resolves no service names, because it was created before this host had private networks"
-            return cause, f"run: {recreate}"
+            return cause, recreate
         cause = f"{slot} resolves no service names, because this host has no private networks"
         if here.settings.network_obstacles:
             return cause, "there, run 'gary doctor' for the cause and its fix"
         if has_lost_them:
-            return cause, f"set network_port there again; or, to run it without them, run: {recreate}"
+            return cause, f"set network_port there again; or, to run it without them, {recreate}"
         if len(here.networks.lacking(state.members)) < len(state.members):
             return cause, "there, use Docker and a network_port other than 0; or move it away with 'gary drain'"
         return "", ""

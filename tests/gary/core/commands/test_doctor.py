@@ -105,6 +105,7 @@ REFUSED = ("10.0.0.1:7947: connection refused",)
         (replace(HERE, peers=(PEER, replace(OTHER, version="2.0"))), "versions", WARNING, "node-c runs 2.0"),
         (replace(HERE, peers=(replace(PEER, protocol=2), OTHER)), "versions", PROBLEM, "node-b (protocol 2)"),
         (replace(HERE, unsupported_frames=3), "versions", PROBLEM, "3 messages"),
+        (replace(HERE, unsupported_frames=3), "versions", PROBLEM, "then restart this agent"),
         (replace(HERE, peers=(replace(PEER, version="0.19", away_s=9.0),)), "versions", OK, "this node runs Gary 1.0"),
         (replace(HERE, peers=(replace(PEER, is_refused=True),)), "versions", PROBLEM, "another data format"),
         (
