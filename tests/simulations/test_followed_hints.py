@@ -24,6 +24,8 @@ from gary.spec import Origin, Pin, Variant
 from simulations.cluster import Cluster
 from tests.simulations.backups.test_backups import ADDRESS, SECRET
 from tests.simulations.simulated_cli import run_gary
+from tests.simulations.support import is_whole
+from tests.simulations.volumes.test_missing_data import delete
 
 pytestmark = pytest.mark.long
 
@@ -274,6 +276,74 @@ def user(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> User:
 def test_each_hint_works_as_printed(user: User, story: str) -> None:
     for step in chain(*STORIES[story]):
         step(user)
+
+
+def fix_in(user: User, command: str) -> None:
+    """Take the output of ``gary status`` or ``gary doctor`` as the hint, without its line breaks."""
+    user.hint = " ".join(user.attempt(f"{GARY} {command}")[1].split())
+
+
+def follow(user: User, pattern: str, adding: str = "--yes") -> None:
+    """Run the hint's command that matches ``pattern``, and wait until the application is whole."""
+    user.run(f"{user.quote(f'gary (?:--context prod )?{pattern}')[0].replace('HOST', 'n1')} {adding}")
+    assert user.cluster.run_until(lambda: is_whole(user.cluster, user.hosts[user.host]), 60.0, 0.5)
+
+
+@pytest.mark.parametrize("command", ["status shop", "doctor"])
+def test_a_held_replica_without_volumes_is_released_without_a_target(user: User, command: str) -> None:
+    held = {"x-gary": {"partition": "hold"}}
+    for step in (file(web=on("n1", held)), DEPLOY, file(web=held), DEPLOY, down("web/1")):
+        step(user)
+    fix_in(user, command)
+    follow(user, "release shop/web/1[^']*")
+
+
+def test_the_status_of_a_held_replica_names_its_backup(user: User) -> None:
+    for step in (*ON_N1, file(top=BACKUPS, db=DB), DEPLOY, gary("backup shop"), down("db/1")):
+        step(user)
+    fix_in(user, "status shop")
+    user.quote("take the whole application back to its backup")
+    follow(user, "restore shop")
+
+
+def test_the_latest_old_copy_is_suggested(user: User) -> None:
+    moves = (gary(f"move shop/db --to {host} --yes") for host in ("n0", "n1", "n2"))
+    for step in (*ON_N1, *moves, down("db/1")):
+        step(user)
+    fix_in(user, "doctor")
+    follow(user, r"release shop/db/1 --to n\d")
+    assert user.cluster.running() == {"db/1": ["n1"]}
+
+
+def test_a_replica_returns_to_its_data_on_a_host_that_is_added_again(user: User) -> None:
+    cluster, host = user.cluster, user.hosts["n1"]
+    for step in (*ON_N1, gary("expel n1 --yes")):
+        step(user)
+    cluster.run(20.0)
+    fix_in(user, "status shop")
+    user.quote("add the host again")
+    cluster.answer(host, "leave", {})
+    cluster.run(2.0)
+    cluster.start(host)
+    cluster.run(1.0)
+    assert cluster.join(host, user.hosts["n0"]).error is None
+    cluster.run(60.0)
+    assert not cluster.running(), "the host is a new node, so the replica still waits"
+    user.hint = user.quote("add the host again[^;]*")[0].replace("APP/SERVICE/INDEX", "shop/db/1")
+    follow(user, r"release \S+ --to HOST")
+    assert cluster.running() == {"db/1": ["n1"]}
+
+
+def test_missing_data_comes_back_with_the_backup_of_the_whole_application(user: User) -> None:
+    for step in (file(top=BACKUPS, db=on("n1", DB)), DEPLOY, gary("backup shop"), gary("stop shop")):
+        step(user)
+    (key,) = user.hosts["n1"].data.contents
+    delete(user.hosts["n1"], key)
+    user.run(f"{GARY} start shop --detach")
+    user.cluster.run(20.0)
+    fix_in(user, "status shop")
+    user.quote("to take the whole application back to its last backup")
+    follow(user, "restore shop")
 
 
 def test_a_renamed_service_is_not_said_to_have_lost_its_replication(user: User) -> None:

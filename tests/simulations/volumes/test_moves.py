@@ -20,6 +20,7 @@ from simulations.checkers.moved_data import MovedData
 from simulations.content.host_data import TORN, Run
 from simulations.host import Host
 from simulations.operator_commands import CommandLog, IssuedCommand
+from tests.simulations.simulated_cli import run_gary
 from tests.simulations.support import Safely, app, cluster_of, is_whole, long, settled
 
 VOLUME = Mount(MountType.VOLUME, "data", "/data")
@@ -111,6 +112,29 @@ def test_a_release_that_is_meant_to_start_empty_is_refused_beside_the_copy_that_
     asked = {"app": "shop", "slot": "web/1", "empty": True}
     assert f"it could start on {it.source.name}" in str(it.cluster.command(it.other, "release", asked).error)
     assert it.cluster.answer(it.other, "release", {**asked, "to": it.source.name})["to"] == it.source.name
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("step", ["starting", "done"])
+def test_the_status_names_the_old_copy_as_the_way_back_if_the_target_is_lost(step: str) -> None:
+    it = Moving()
+    before = dict(it.source.data.contents)
+    it.begin()
+    it.until(step)
+    it.cluster.kill(it.target)
+    it.cluster.run(30.0)
+    status, source = " ".join(run_gary(it.cluster, it.other, "status", "shop")[1].split()), it.source.name
+    command = f"release shop/web/1 --to {source}"
+    assert f"to start on the old copy on {source}, WITHOUT the writes since web/1 left that host" in status
+    assert f"'gary {command}'" in status
+    assert "starts web/1 EMPTY" not in status, "a release without --to is refused"
+
+    assert run_gary(it.cluster, it.other, *command.split(), "--yes")[0] == 0
+    assert it.cluster.run_until(lambda: it.runs_only_on(it.source) and is_whole(it.cluster, it.other), 60.0, 0.5)
+    assert all(it.source.data.contents[key][: len(old)] == old for key, old in before.items())
+    it.cluster.start(it.target)
+    it.cluster.run(30.0)
+    assert it.runs_only_on(it.source)
 
 
 @pytest.mark.long

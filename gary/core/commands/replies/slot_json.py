@@ -13,7 +13,13 @@ from gary.core.deployments.documents.state import State
 from gary.core.deployments.replication.replicated_groups import group_with, replicated_slots
 from gary.core.deployments.scheduling.assignment import SlotAssignment
 from gary.core.deployments.scheduling.cluster_view import ClusterView
-from gary.core.deployments.status.problems import Naming, is_completed_and_unassigned, is_left_over, start_advice
+from gary.core.deployments.status.problems import (
+    Naming,
+    is_completed_and_unassigned,
+    is_left_over,
+    lost_host_advice,
+    start_advice,
+)
 from gary.core.deployments.volumes.data_mounts import uncopied_data
 from gary.core.deployments.volumes.data_places import data_nodes, tied_to_data
 from gary.core.deployments.volumes.home_nodes import slots_on_same_host
@@ -196,9 +202,9 @@ def missing(
         elif assignment.held and (others := tied_to_data(state, slot)):
             detail = f"waiting for {where}, because it must run with {', '.join(others)}"
         elif assignment.held:
+            advice = lost_host_advice(state, view, slot, names)
             detail = (
-                f"waiting for {where}, which has the replica's data; only if that host is permanently lost: 'gary "
-                f"release' starts {slot} EMPTY on another host"
+                f"waiting for {where}, which has the replica's data; only if that host is permanently lost: {advice}"
             )
         elif declined:
             detail = "no node can run the replica"

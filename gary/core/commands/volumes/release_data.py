@@ -23,7 +23,6 @@ from gary.core.deployments.scheduling.placement import refusal, requirement
 from gary.core.deployments.scheduling.suitability import assess
 from gary.core.deployments.volumes.data_mounts import data_without_writer
 from gary.core.deployments.volumes.data_places import (
-    all_copies,
     data_names,
     data_nodes,
     stopped_slots,
@@ -31,7 +30,7 @@ from gary.core.deployments.volumes.data_places import (
     volume_nodes,
 )
 from gary.core.deployments.volumes.home_nodes import home_of, slots_on_same_host
-from gary.core.deployments.volumes.home_records import release, released_with
+from gary.core.deployments.volumes.home_records import nodes_with_old_copy, release, released_with
 from gary.core.deployments.volumes.layer_data import describe, kept_databases
 from gary.core.deployments.volumes.run_volumes import run_data_on
 from gary.model.errors import CommandError, ErrorCode
@@ -109,14 +108,8 @@ async def _release(here: CommandedNode, command: Command, deployment: Deployment
 
 def _check_no_old_copy(here: CommandedNode, state: State, slot: Slot) -> None:
     """A released slot may start on any host, and would use the data that it finds there."""
-    if slot in replicated_slots(state):  # Its group's copies were surveyed.
-        return
-    names, cluster = {claim.name for claim in released_with(state, slot)}, here.cluster
-    copies = (each for each in all_copies(state) if each.slot == slot and each.node != home_of(state, slot))
-    used = (
-        each for each in copies if names & {*state.data.locations.names(each.sources)} or slot in state.data.adopted
-    )
-    if hosts := sorted(cluster.display_name(each.node) for each in used if each.node in cluster.alive):
+    cluster = here.cluster
+    if hosts := [cluster.display_name(node) for node in nodes_with_old_copy(state, slot) if node in cluster.alive]:
         message = f"cannot release {slot}: it could start on {listed(hosts)}, which may have an old copy of its data"
         command = shell_command("gary release {}/{} --to {}", state.name, slot, hosts[0])
         hint = f"to start on that copy, run '{command}'; to start empty, give --to a host without a copy"

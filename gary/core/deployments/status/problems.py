@@ -42,6 +42,7 @@ from gary.core.deployments.status.zone_risks import zone_risks
 from gary.core.deployments.updates.choose_settings import is_job
 from gary.core.deployments.volumes.data_places import stopped_slots, stored_data, tied_to_data, where
 from gary.core.deployments.volumes.home_nodes import is_stateful
+from gary.core.deployments.volumes.home_records import nodes_with_old_copy
 from gary.core.host.memory_room import MIB
 from gary.core.host.path_reports import PathReport
 from gary.model.host_faults import Condition, HostFault
@@ -153,7 +154,12 @@ def problems(
         *(problem for each in assignments for problem in _of_replica(state, view, each)),
         *(_of_crash_loops(state, assignments) if state.crash_loops else ()),
         *(problem for group in groups for problem in of_group(state, group, names)),
-        *(problem for each in assignments if each.held for problem in _of_held_replica(state, each, groups, names)),
+        *(
+            problem
+            for each in assignments
+            if each.held
+            for problem in _of_held_replica(state, view, each, groups, names)
+        ),
         *_of_stopped_data(state, view, groups, names),
         *of_backups(state, now_s),
         *(_of_drills(state) if state.drills else ()),
@@ -252,7 +258,10 @@ def _of_hosts(state: State, view: ClusterView, names: Naming, suspects: Collecti
 
 def _not_responding(node: NodeId, view: ClusterView) -> Problem:
     if node in view.left:
-        fix = "add the host again, or see 'gary release --help'"
+        fix = (
+            "if it still has a replica's data, add the host again and run 'gary release APP/SERVICE/INDEX --to HOST'; "
+            "otherwise see 'gary release --help'"
+        )
         return Problem(node, ProblemCode.NODE_NOT_RESPONDING, "the node is no longer in the cluster", fix)
     cause = f"the node is not responding{last_overload(node, view)}"
     return Problem(node, ProblemCode.NODE_NOT_RESPONDING, cause, _CHECK_HOST)
@@ -336,7 +345,9 @@ def _of_findings(state: State, view: ClusterView, names: Naming) -> Iterator[Pro
         match each.code:
             case ProblemCode.DATA_MISSING:
                 title = f"the data of {name} is missing"
-                restore = shell_command("; to go back to the last backup, run: gary restore {}", state.name)
+                restore = shell_command(
+                    "; to take the whole application back to its last backup, run: gary restore {}", state.name
+                )
                 fix = (
                     f"mount it or copy it back, and {each.slot} starts by itself{restore if backup_of(state) else ''}; "
                     f"to start without it, run: {accept} --empty"
@@ -491,11 +502,12 @@ def on_one_node(promises: Iterable[Promise]) -> dict[str, list[NodeId]]:
 
 
 def _of_held_replica(
-    state: State, assignment: SlotAssignment, groups: Sequence[GroupHealth], names: Naming
+    state: State, view: ClusterView, assignment: SlotAssignment, groups: Sequence[GroupHealth], names: Naming
 ) -> Iterator[Problem]:
     # A tied replica starts with the slots that have the data, and they have the problem.
     if not tied_to_data(state, assignment.slot):
-        yield from _of_unreachable_data(state, assignment.slot, "is not running", assignment.places, groups, names)
+        slot, places = assignment.slot, assignment.places
+        yield from _of_unreachable_data(state, view, slot, "is not running", places, groups, names)
 
 
 def _of_stopped_data(
@@ -516,11 +528,35 @@ def _of_stopped_data(
         copied = {each.home for each in groups if service.replicate and (each.has_copies or each.may_home_serve)}
         down = [node for node in where(state, slot) if node not in view.alive and node not in copied]
         if down and not is_surplus and not is_only_tied:
-            yield from _of_unreachable_data(state, slot, "cannot start", down, groups, names)
+            yield from _of_unreachable_data(state, view, slot, "cannot start", down, groups, names)
+
+
+def lost_host_advice(state: State, view: ClusterView, slot: Slot, names: Naming) -> str:
+    """Return the ways to start ``slot`` if the host that it waits for is lost, each with what it gives up."""
+    name = f"{state.name}/{slot}"
+    if not state.data.has_data(slot):  # Such a slot is refused with --to.
+        return f"'{shell_command('gary release {}', name)}' starts {slot} EMPTY on another host"
+    if host := next((names(node) for node in nodes_with_old_copy(state, slot) if node in view.alive), ""):
+        advice = (
+            f"to start on the old copy on {host}, WITHOUT the writes since {slot} left that host, run "
+            f"'{shell_command('gary release {} --to {}', name, host)}'; if you have removed that copy, it starts EMPTY"
+        )
+    else:
+        release = shell_command("gary release {} --to HOST", name)
+        advice = f"restore a backup on another host and run '{release}'; without --to the service starts EMPTY"
+    if backup_of(state) is not None:
+        advice += f". Or take the whole application back to its backup: {shell_command('gary restore {}', state.name)}"
+    return advice
 
 
 def _of_unreachable_data(
-    state: State, slot: Slot, effect: str, nodes: Iterable[NodeId], groups: Sequence[GroupHealth], names: Naming
+    state: State,
+    view: ClusterView,
+    slot: Slot,
+    effect: str,
+    nodes: Iterable[NodeId],
+    groups: Sequence[GroupHealth],
+    names: Naming,
 ) -> Iterator[Problem]:
     # A release starts the service without data, so it must not be suggested while there is a copy or a home.
     if any((group.has_copies or group.may_home_serve) and slot in group.slots for group in groups):
@@ -529,12 +565,7 @@ def _of_unreachable_data(
     entries = (state.data.group_entries.get(group.id) for group in groups if slot in group.slots)
     holders = " or ".join(sorted(names(node) for entry in entries if entry for node in entry.record.holders))
     first = f", or {holders} with a copy. Only if all are" if holders else ". Only if it is"
-    fix = (
-        f"bring that host back online{first} permanently lost: restore a backup on another host and run "
-        f"'{shell_command('gary release {} --to HOST', name)}'; without --to the service starts EMPTY"
-    )
-    if backup_of(state) is not None:
-        fix += f". Or take the whole application back to its backup: {shell_command('gary restore {}', state.name)}"
+    fix = f"bring that host back online{first} permanently lost: {lost_host_advice(state, view, slot, names)}"
     title = f"{name} {effect}: its data is on {hosts}"
     yield Problem("", ProblemCode.DATA_UNREACHABLE, "Gary does not start a service without its data", fix, title)
 

@@ -29,7 +29,7 @@ from gary.core.deployments.volumes.claims import (
     since_after,
 )
 from gary.core.deployments.volumes.data_check import missing_data
-from gary.core.deployments.volumes.home_nodes import demoted_home, slots_with_leftover_data
+from gary.core.deployments.volumes.home_nodes import demoted_home, home_of, slots_with_leftover_data
 from gary.core.deployments.volumes.missing_mount_directories import mounts_new_directory
 from gary.core.deployments.volumes.retained_records import report_retained
 from gary.model.identity import DeploymentId, NodeId, Slot, index_of, service_of
@@ -118,6 +118,19 @@ def released_with(state: State, slot: Slot) -> list[VolumeClaim]:
         return []
     locations, written = state.data.locations, state.data.locations.names(specs.sources(service))
     return [c for c in locations.used_by(slot, service) if c.name in written or not locations.is_written(c.name)]
+
+
+def nodes_with_old_copy(state: State, slot: Slot) -> list[NodeId]:
+    """Return the former homes on whose data a released ``slot`` would start, the latest first.
+
+    The operator may have deleted that data since. A replicated slot has none, because its group knows its copies.
+    """
+    if slot in replicated_slots(state):
+        return []
+    names, names_of = {claim.name for claim in released_with(state, slot)}, state.data.locations.names
+    copies = (each for each in state.data.homes if each.slot == slot and each.node != home_of(state, slot))
+    used = (each for each in copies if names & {*names_of(each.sources)} or slot in state.data.adopted)
+    return [each.node for each in sorted(used, key=lambda each: -each.turn)]
 
 
 def release(state: State, draft: Draft, slot: Slot, to: NodeId = "", *, anonymous_on: NodeId = "") -> None:

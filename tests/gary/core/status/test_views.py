@@ -156,7 +156,7 @@ def test_a_missing_slot_shows_what_it_waits_for() -> None:
     assert detail(state()) == "looking for a node to run the replica"
     hold = {G1: spec(service(partition=Partition.HOLD))}
     reserved = state(promise(D), specs=hold, members=members(A, D))
-    assert "permanently lost: 'gary release' starts web/1 EMPTY" in detail(reserved)
+    assert "permanently lost: 'gary release shop/web/1' starts web/1 EMPTY" in detail(reserved)
     assert status_json.status(reserved, view(), "id1", names, {})["slots"][0]["state"] == "held"
 
 
