@@ -61,7 +61,7 @@ def roots(facts: HostFacts) -> Iterable[Finding]:
 
 
 def expulsions(facts: HostFacts) -> Iterable[Finding]:
-    """Check whether this node was expelled, and whether two nodes have expelled each other."""
+    """Check whether this node was expelled. Other expulsions are permanent, so a warning about them would never end."""
     trust = facts.trust
     if trust is None:
         return
@@ -69,13 +69,7 @@ def expulsions(facts: HostFacts) -> Iterable[Finding]:
         why = "all other nodes reject this node; its containers keep running, but it gets no new replicas"
         remedy = "run 'gary leave' to stop its containers and reset it to a new node, which can be invited again"
         yield Finding("expulsions", Severity.PROBLEM, "this node was expelled from the cluster", why, remedy)
-    for first, second in trust.contested:
-        why = "each was expelled on the other side of a network partition, and both expulsions remain in effect"
-        remedy = "run 'gary leave' on either node to reset it to a new node, which can be invited again"
-        yield Finding("expulsions", Severity.WARNING, f"{first} and {second} have expelled each other", why, remedy)
-    if not trust.is_expelled and not trust.contested:
-        yield Finding(
-            "expulsions",
-            Severity.OK,
-            f"permanently expelled: {listed(trust.expelled)}" if trust.expelled else "no node has been expelled",
-        )
+        return
+    listing = f"permanently expelled: {listed(trust.expelled)}" if trust.expelled else "no node has been expelled"
+    pairs = (f"{first} and {second} have expelled each other" for first, second in trust.contested)
+    yield Finding("expulsions", Severity.OK, "; ".join((listing, *pairs)))
