@@ -251,5 +251,5 @@ def test_a_domain_is_refused_while_another_application_has_it():
     with pytest.raises(CommandError, match="the application shop has it"):
         deploy(site("blog", labels=labels))
     deploy(site(labels=labels, replicas=1))
-    deploy(site())
+    deploy(site(labels=()))
     deploy(site("blog", labels=labels))

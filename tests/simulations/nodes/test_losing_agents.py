@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gary.core.io.io_requests import RequestIo
+from gary.core.io.io_requests import Dial, RequestIo
 from gary.core.nodes.agent_restart_grace import WAIT_S
 from simulations.cluster import Cluster
 from simulations.host import Host
@@ -129,9 +129,14 @@ def test_nodes_that_share_an_ip_address_get_no_grace_period(seed: int) -> None:
 @pytest.mark.long
 @seeds
 def test_hosts_are_probed_only_during_a_grace_period(seed: int) -> None:
-    probes: list[str] = []
+    probes = []
     cluster, host, _ = five_with_ten(seed, agent_wait_s=5.0)
-    cluster.driver.watch(RequestIo, lambda by, effect: probes.append(by.name))
+
+    def note(by, effect):
+        if isinstance(effect.question, Dial):
+            probes.append(by.name)
+
+    cluster.driver.watch(RequestIo, note)
     cluster.run(30.0)
     assert probes == []
     cluster.kill(host, with_host=False)

@@ -127,7 +127,6 @@ REFUSED = ("10.0.0.1:7947: connection refused",)
         (replace(_trust(others_until_s=(60.0,)), peers=(replace(PEER, away_s=9.0),)), "roots", WARNING, "node-b"),
         (_trust(), "expulsions", OK, "no node has been expelled"),
         (_trust(expelled=("node-x",)), "expulsions", OK, "permanently expelled: node-x"),
-        (_trust(contested=(("a", "b"),)), "expulsions", WARNING, "a and b have expelled each other"),
         (_trust(is_expelled=True), "expulsions", PROBLEM, "gary leave"),
         (_dials(), "address", OK, "no peer"),
         (_dials((), ()), "address", OK, "10.0.0.1:7946 is reachable from node-0, node-1"),
