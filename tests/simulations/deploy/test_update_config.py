@@ -303,21 +303,3 @@ def test_both_sides_of_a_partition_roll_back_and_stay_rolled_back_after_it_heals
     cluster.run(60.0)
     assert shop.is_at_rest()
     assert (shop.images(), shop.update_states(), len(shop.starts)) == (["old"] * replicas, ["rolled back"], starts)
-
-
-def unstarted(shop: Shop) -> list[str]:
-    present = (each for host in shop.cluster.hosts for each in host.engine.present(shop.cluster.clock.now))
-    return sorted(each.labels.slot for each in present if each.state is ContainerState.CREATED)
-
-
-@orders
-def test_a_container_is_created_before_its_turn_and_removed_if_that_never_comes(shop: Shop, order: Order) -> None:
-    update = replace(WITH_ROLLBACK, order=order)
-    shop.begin(web("old", update, 3))
-    before = {request.name for _, request, _ in shop.running("web") if request.labels.slot != "web/1"}
-    shop.deploy(web("bad", update, 3), run_s=2.5)
-    assert (unstarted(shop), list(shop.tried("bad"))) == (["web/2", "web/3"], ["web/1"])
-    shop.cluster.run(90.0)
-    assert (unstarted(shop), shop.images()) == ([], ["old"] * 3)
-    assert before < {request.name for _, request, _ in shop.running("web")}
-    assert shop.is_at_rest()

@@ -51,24 +51,13 @@ class Replacements:
         self._engine_patience_s = engine_patience_s
         self._restart_states: dict[tuple[Slot, str], RestartState] = {}
         """The retry state of creating each replacement container, by slot and configuration hash."""
-        self._ahead: dict[tuple[Slot, str], bool] = {}
-        """The replacements to create before their turn, and whether that has been tried. Their turn reports errors."""
         self.creating: set[Slot] = set()
         """Slots whose replacement container is being created while the old one runs."""
 
     def due(self, now: float) -> list[Slot]:
         """Return the slots whose replacement container should be created now."""
         ready = (slot for (slot, _), restart_state in self._restart_states.items() if now >= restart_state.retry_at_s)
-        early = (slot for (slot, _), is_tried in self._ahead.items() if not is_tried)
-        return [slot for slot in dict.fromkeys((*ready, *early)) if slot not in self.creating]
-
-    def prepare(self, state: State, slot: Slot) -> None:
-        """Create the slot's replacement container once, while the slot waits for its turn."""
-        self._ahead.setdefault((slot, wanted_fingerprint(state, slot)), False)
-
-    def begin(self, state: State, slot: Slot) -> None:
-        self.creating.add(slot)
-        self._ahead[slot, wanted_fingerprint(state, slot)] = True
+        return [slot for slot in ready if slot not in self.creating]
 
     def created(self, state: State, slot: Slot, error: str, now: float) -> None:
         """Record the result of creating the slot's replacement container. ``error`` is empty on success."""
@@ -87,14 +76,12 @@ class Replacements:
 
     def end(self, state: State, slot: Slot) -> None:
         """Stop tracking the slot's replacement container, because it takes over now."""
-        for tracked in (self._restart_states, self._ahead):
-            tracked.pop((slot, wanted_fingerprint(state, slot)), None)
+        self._restart_states.pop((slot, wanted_fingerprint(state, slot)), None)
 
     def forget_outdated(self, state: State, kept: set[Slot]) -> None:
-        for tracked in (self._restart_states, self._ahead):
-            for slot, fingerprint in list(tracked):
-                if slot not in kept or fingerprint != wanted_fingerprint(state, slot):
-                    del tracked[slot, fingerprint]
+        for slot, fingerprint in list(self._restart_states):
+            if slot not in kept or fingerprint != wanted_fingerprint(state, slot):
+                del self._restart_states[slot, fingerprint]
 
     def delay(
         self, state: State, containers: Containers, promise: Promise, now: float, wake_up: WakeUp

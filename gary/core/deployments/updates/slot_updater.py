@@ -1,8 +1,8 @@
 """Move this node's slots through a rolling update.
 
 When the rollout reaches a slot, the slot waits for its dependencies and for ``update_config.delay``. Then the new
-container is created (``replacements``), if that has not happened in advance, or started next to the old one
-(``start_first``). Finally the slot's promise moves to the new generation, and the reconciler stops the old container.
+container is created (``replacements``) or started next to the old one (``start_first``). Finally the slot's promise
+moves to the new generation, and the reconciler stops the old container.
 """
 
 from __future__ import annotations
@@ -51,7 +51,6 @@ from gary.core.deployments.updates.replacements import (
 )
 from gary.core.deployments.updates.replica_order import waits_for
 from gary.core.deployments.updates.start_first import StartFirst, lack_of_memory, unfinished_switch
-from gary.core.deployments.updates.update_verdict import is_halted
 from gary.core.deployments.volumes.data_check import misplaced_data
 from gary.model.identity import DeploymentId, Slot, service_of
 from gary.model.reasons import NONE, Reason, ReasonCode, not_updated, update_waiting
@@ -159,8 +158,6 @@ class SlotUpdater:
             # A deploy has ended a duplicate's isolation, so nothing with the original's settings may wait for its turn.
             return self._updated(state, promise, None, now)
         if not self._may_update(state, view, promise, engine_down_since(self._node, state, promise), now):
-            if _may_prepare(state, view, promise):
-                self._replacements.prepare(state, promise.slot)
             return None
         waiting = "" if promise.slot in self._start_first else awaited_before_update(state, view, promise.slot)
         if waiting:
@@ -352,7 +349,7 @@ class SlotUpdater:
         facts = self._facts.about(state, slot, service)
         if isinstance(cleared := clear(facts, Purpose.REPLACEMENT), Clearance):
             assert state.effective is not None
-            self._replacements.begin(state, slot)
+            self._replacements.creating.add(slot)
             cleared.launch(self._operations.request(facts, state.effective), only_creates=True)
 
     def _operate_start_first(self, state: State, slot: Slot, present: Sequence[Container], now: float) -> None:
@@ -369,19 +366,6 @@ class SlotUpdater:
         elif due is not None and isinstance(cleared := clear(facts, Purpose.START_FIRST), Clearance):
             self._operations.busy.add(slot)
             cleared.launch(self._operations.as_oom_victim(self._operations.request(facts, state.effective)))
-
-
-def _may_prepare(state: State, view: ClusterView, promise: Promise) -> bool:
-    """Whether the slot's next container may be created while the slots before it are updated.
-
-    A creation fills new volumes from the image. So it must not precede a dependency, or change a replica's own data.
-    """
-    if state.versions.is_current(promise) or awaits_restart(state, promise) or state.data.has_data(promise.slot):
-        return False
-    is_in_line = bool(waits_for(state, view, promise)) and not is_halted(
-        state, view, state.services[service_of(promise.slot)]
-    )
-    return is_in_line and not awaited_before_update(state, view, promise.slot)
 
 
 def with_update_delay(promise: Promise, stated: Promise, delay: UpdateDelay) -> Promise:
