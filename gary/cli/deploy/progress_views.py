@@ -25,6 +25,8 @@ LONG_WAIT_S: Final = 10.0
 
 _DONE: Final = ("healthy", "completed", "scheduled")
 _FAILED: Final = ("failing", "failed", "held", "paused", "stopped")
+_ROLLBACK_STATES: Final = ("rolling back", "rolled back")
+_ROLLED_BACK: Final = "runs the version from before the failed update"
 
 Clock = Callable[[], float]
 
@@ -72,10 +74,11 @@ class ProgressLog:
         now, before = self._clock(), self._since
         rows = {slot_line(row): row for row in displayed_slots(status)}  # A slot has one for each node that runs it.
         self._since = {line: before.get(line, now) for line in rows}
+        rolled_back = {each["service"] for each in status["updates"] if each["state"] in _ROLLBACK_STATES}
         for line, row in rows.items():
             if _is_done(row):
                 if line not in before and (self._is_verbose or row["slot"] in self._unfinished):
-                    self._print(row)
+                    self._print({**row, "reason": _ROLLED_BACK} if row["service"] in rolled_back else row)
             elif line not in self._printed and self._is_worth_telling(row, now - self._since[line]):
                 self._printed.add(line)
                 self._print(row)

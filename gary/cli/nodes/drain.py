@@ -41,7 +41,7 @@ def drain(
     ] = DRAIN_TIMEOUT_S,
     move_data: MoveData = False,
     dry_run: Annotated[
-        bool, typer.Option("--dry-run", help="Show what would move and stay, and change nothing.")
+        bool, typer.Option("--dry-run", help="Show what would move and stay without --move-data, and change nothing.")
     ] = False,
     as_json: AsJson = False,
 ) -> None:

@@ -158,6 +158,11 @@ HOSTS = (
         "The data would be deleted with the container.",
     ),
     Row(
+        "an anonymous volume that a version drops",
+        "It is kept, and the replica gets it back with its files if a later version mounts that path again.",
+        "A rollback needs its data.",
+    ),
+    Row(
         "`volumes_from`",
         "Volumes that only the image declares are not shared, and anonymous volumes are refused.",
         "They belong to one container, and are unknown until it exists.",

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from gary.cli.deploy.deploy_wait import STALL_TIMEOUT_S, DeployWatch, Progress
-from gary.core.io.effects import Effect, StartContainer
+from gary.core.io.effects import CreateContainer, Effect, StartContainer
 from gary.runtime.base import ContainerState, Health, StartRequest
 from gary.runtime.memory import Behaviour
 from gary.spec import FailureAction, Healthcheck, Network, Order, Port, Service, Spec, Update
@@ -303,3 +303,11 @@ def test_both_sides_of_a_partition_roll_back_and_stay_rolled_back_after_it_heals
     cluster.run(60.0)
     assert shop.is_at_rest()
     assert (shop.images(), shop.update_states(), len(shop.starts)) == (["old"] * replicas, ["rolled back"], starts)
+
+
+def test_a_bad_image_can_fill_no_volume_of_a_replica_whose_turn_never_comes(shop: Shop) -> None:
+    shop.begin(web("old", WITH_ROLLBACK, 3))
+    created = []
+    shop.cluster.driver.watch(CreateContainer, lambda host, effect: created.append(effect.request.labels.slot))
+    shop.deploy(web("bad", WITH_ROLLBACK, 3), run_s=90.0)
+    assert (set(created), shop.images()) == ({"web/1"}, ["old"] * 3)

@@ -39,6 +39,13 @@ def test_a_log_has_one_line_for_each_replica_that_an_update_replaces(capsys):
     assert len(logged(capsys, *steps, is_verbose=True)) == 6
 
 
+def test_a_log_does_not_show_a_rollback_like_a_successful_update(capsys):
+    log = ProgressLog()
+    log.update(a_status("converging", OLD[0]))
+    log.update(a_status("whole", NEW[0], updates=[WATCHED[0] | {"state": "rolled back"}]))
+    assert capsys.readouterr().err == "web/1 healthy on node-a: runs the version from before the failed update\n"
+
+
 def test_a_log_says_once_what_a_replica_has_long_waited_for(capsys):
     assert logged(capsys, (0, STARTING), (LONG_WAIT_S - 1, STARTING)) == []
     lines = logged(capsys, (0, STARTING), (LONG_WAIT_S, STARTING), (3 * LONG_WAIT_S, STARTING))
