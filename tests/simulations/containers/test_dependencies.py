@@ -6,6 +6,7 @@ import pytest
 
 from gary.cli.deploy.deploy_wait import STALL_TIMEOUT_S, DeployWatch, Progress
 from gary.compose import load
+from gary.core.io.effects import StartContainer
 from gary.runtime.memory import Behaviour
 from simulations.cluster import Cluster
 from tests.simulations.support import cluster_of, growth, is_whole
@@ -88,6 +89,32 @@ def test_the_old_version_keeps_running_until_a_migration_succeeds(cluster: Clust
     assert deploy_progress(cluster) is Progress.GOING_ON
     cluster.run(8.0)
     assert web(cluster) == ("healthy", True, "")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("repair", ["deploy", "rollback"])
+@pytest.mark.parametrize("event", ["loss", "drain"])
+def test_no_other_host_starts_a_version_whose_migration_has_failed(cluster: Cluster, event: str, repair: str) -> None:
+    cluster.run(30.0)
+    started = []
+    cluster.driver.watch(StartContainer, lambda host, effect: started.append(effect.request.service.image))
+    deploy(cluster, MIGRATE="bad", WEB="2")
+    cluster.run(20.0)
+    (name,) = cluster.running()["web/1"]
+    if event == "loss":
+        kill_host_of(cluster, "web/1")
+    else:
+        assert cluster.command(cluster.live()[0], "drain", {"node": name, "timeout_s": 5.0}).error
+    cluster.run(40.0)
+    assert "web:2" not in started
+    assert list(cluster.running().get("web/1", ())) == ([name] if event == "drain" else [])
+    if repair == "deploy":
+        deploy(cluster, MIGRATE="2", WEB="2")
+    else:
+        cluster.answer(cluster.live()[0], "rollback", {"app": "shop"})
+    assert cluster.run_until(lambda: is_whole(cluster, cluster.live()[0]), 60.0)
+    cluster.run(10.0)
+    assert (started[-1], name in cluster.running()["web/1"]) == ("web:2" if repair == "deploy" else "web:1", False)
 
 
 @pytest.mark.long

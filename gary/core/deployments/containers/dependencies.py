@@ -99,14 +99,25 @@ def awaited_before_update(state: State, view: ClusterView, slot: Slot) -> str:
 def awaited_before_start(state: State, view: ClusterView, own: Promise) -> str:
     """Return the unmet ``depends_on`` condition that blocks a container start; empty if there is none.
 
-    A slot that has already been healthy, on this node or on a lost one, is left to ``dependency_outages``. A hook that
-    shares the slot's data is awaited before every start, also in a rollback.
+    A slot that has already been healthy, on this node or on a lost one, is left to ``dependency_outages``, unless a new
+    version needs a job. A hook that shares the slot's data is awaited before every start, also in a rollback.
     """
-    reason = "" if has_been_healthy(state, own) else awaited(state, view, own.slot)
+    reason = _awaited_job(state, view, own) if has_been_healthy(state, own) else awaited(state, view, own.slot)
     service = state.service(own.slot)
     if not reason and service is not None and (hook := exclusive_hook(service)):
         return _unmet_for(state, view, own.slot).get(hook, "")
     return reason
+
+
+def _awaited_job(state: State, view: ClusterView, own: Promise) -> str:
+    """Return which job must complete before a version starts that the slot has not run yet, as after a failover."""
+    service = state.service(own.slot)
+    if service is None or not state.versions.is_current(own) or not awaited(state, view, own.slot):
+        return ""
+    if any(each.once_healthy and state.versions.is_current(each) for each in state.by_slot[own.slot]):
+        return ""
+    jobs = {each.service for each in service.depends_on if each.condition is Condition.COMPLETED}
+    return next((reason for name, reason in _unmet_for(state, view, own.slot).items() if name in jobs), "")
 
 
 def awaited_stop(state: State, hook: Slot, containers: Callable[[], Containers]) -> str:
