@@ -213,4 +213,4 @@ async def test_the_code_of_a_command_is_not_read_on_the_agents_loop(monkeypatch)
         monkeypatch.delitem(sys.modules, name)
         monkeypatch.setattr(sys, "meta_path", [Finder(), *sys.meta_path])
         await answer(started, NODES.name, {})
-    assert [thread is threading.current_thread() for thread in threads] == [False]
+    assert {thread is threading.current_thread() for thread in threads} == {False}

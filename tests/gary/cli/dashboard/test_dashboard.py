@@ -230,20 +230,24 @@ def test_the_focus_stays_on_its_application_when_others_come_before_it(single, b
         browser.wait_for(name, "[aria-label=Applications]")
         browser.driver.execute_script("document.querySelector(arguments[0]).focus()", f"a[href='#/app/{name}']")
 
+    def focused_text():
+        """One request, because the page may replace the element between two."""
+        return browser.driver.execute_script("return document.activeElement.innerText")
+
     browser.driver.get(single.url)
     focus("shop")
     deploy("blog", "exec sleep 1000")
     browser.wait_until(lambda: browser.text("[aria-label=Applications] tbody th").split() == ["blog", "shop"])
-    assert browser.driver.switch_to.active_element.text == "shop"
+    assert focused_text() == "shop"
     deploy("wiki", "exec sleep 1000")
     browser.wait_until(lambda: browser.text("[aria-label=Applications] tbody th").split() == ["blog", "shop", "wiki"])
     focus("wiki")
     deploy("wiki", "exit 1")
     browser.wait_until(lambda: browser.text("[aria-label=Applications] tbody th").split()[0] == "wiki")
-    assert browser.driver.switch_to.active_element.text == "wiki"
+    assert focused_text() == "wiki"
     for name in ("blog", "wiki"):
         single.agent.client.call(ops.REMOVE, app=name)
-    browser.wait_until(lambda: browser.driver.switch_to.active_element.text == "Applications")
+    browser.wait_until(lambda: focused_text() == "Applications")
 
 
 @pytest.mark.soak
