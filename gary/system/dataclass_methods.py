@@ -1,4 +1,4 @@
-"""Let dataclasses share the methods that Python compiles anew for each of them. That saves an agent over 2 MB."""
+"""Replace the identical methods that Python generates for each dataclass with one copy. This saves over 2 MB."""
 
 from __future__ import annotations
 
