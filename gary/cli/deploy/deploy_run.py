@@ -44,7 +44,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class DeployOptions:
-    """The command's options. ``request``: those that the agent gets. ``retry_advice``: for a failed first deploy.
+    """The command's options. ``request``: those that the agent gets. ``retry_advice``: if no release has worked yet.
 
     ``author``: the user and the message, for the history.
     """
@@ -109,7 +109,7 @@ class DeployRun:
                     taking_over.enter_context(take_over.explaining_failure())
                 answer = self._send(bundle, artifacts)
             answer = self._print_changes({**answer, "left_edits": left_edits} if left_edits else answer, bundle)
-            self._wait(answer, edits, is_first=answer["created"] or take_over is not None)
+            self._wait(answer, edits)
         self._print_outlook(answer)
 
     def _plan_take_over(self, bundle: DeployBundle) -> TakeOver | None:
@@ -147,7 +147,7 @@ class DeployRun:
         )
         return answer
 
-    def _wait(self, answer: DeployReply, edits: EditCheck, *, is_first: bool) -> None:
+    def _wait(self, answer: DeployReply, edits: EditCheck) -> None:
         options = self._options
         if options.is_dry_run or options.detach:
             if not options.is_dry_run:
@@ -155,7 +155,7 @@ class DeployRun:
             warn_about_networks(answer)
             return
         roll_back = f"To roll back, run: {shell_command('gary rollback {}', self._name)}"
-        advice = options.retry_advice if is_first else roll_back
+        advice = roll_back if answer.get("can_roll_back") else options.retry_advice
         wait_and_report(self._agent, answer, options.timeout_s, options.as_json, advice, is_verbose=options.is_verbose)
         edits.check_arrived(answer)
 

@@ -77,6 +77,8 @@ class DeployDetails(TypedDict, total=False):
     together: list[TiedServices]
     # In a deploy to a drill, which has no domains
     is_drill: bool
+    # In a deploy: whether an earlier release has worked, and is kept
+    can_roll_back: bool
     # In a rollback
     to_generation: int
     merged_with: list[int]

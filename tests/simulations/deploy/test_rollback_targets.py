@@ -26,6 +26,7 @@ from gary.spec import (
     Service,
     Spec,
     Update,
+    to_json,
 )
 from tests.simulations.simulated_cli import run_gary
 from tests.simulations.support import Safely, cluster_of, is_whole
@@ -146,6 +147,18 @@ def test_a_command_after_a_failure_does_not_make_the_release_a_target(shop, oper
     shop.run(operation)
     shop.web("web3")
     assert shop.target() == 1
+
+
+def test_a_deploy_offers_a_rollback_only_if_a_release_has_worked(shop):
+    def can_roll_back(image):
+        shop.behave(image, FAULTS.get(image.partition("-")[2], Behaviour()))
+        spec = to_json(Spec("shop", (Service("web", image=image),)))
+        answer = shop.cluster.answer(shop.host, "deploy", {"spec": spec})
+        shop.cluster.run(20.0)
+        return answer["can_roll_back"]
+
+    assert list(map(can_roll_back, ("web1-bad", "web2-bad", "web3", "web4-bad"))) == [False, False, False, True]
+    assert shop.target() == 3
 
 
 def test_a_release_that_was_replaced_before_it_ran_is_no_target(shop):

@@ -24,6 +24,7 @@ from gary.core.commands.volumes.mounts.application_directory import with_planned
 from gary.core.commands.volumes.mounts.carry_over import report_host_paths, with_host_paths, without_empty_checkouts
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.documents.state import State
+from gary.core.deployments.updates.manual_rollback import default_target
 from gary.model.errors import CommandError, ErrorCode
 from gary.spec import Spec
 from gary.spec.hostnames import stated_hostnames, without_hostnames
@@ -72,6 +73,7 @@ async def _deploy(here: CommandedNode, command: Command, spec: Spec, granted: De
 
         answer["warnings"] += await backup_warnings(here, spec.name, plan.spec.backup)
     answer["warnings"] += await host_warnings(here, plan.spec, answer["id"])
+    answer["can_roll_back"] = default_target(_state_of(here, plan.spec.name)) is not None
     return answer
 
 

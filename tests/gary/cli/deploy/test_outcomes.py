@@ -55,13 +55,19 @@ def test_a_failed_update_prints_the_cause_the_running_replicas_and_how_to_roll_b
 ) -> None:
     slots = a_slot("web/1", "healthy", current=False, reason=LONG), a_slot("web/2", "healthy", current=False)
     scaled = UPDATED | {"replicas_before": {"db": 1, "web": 2}}
-    commands.answers = {"deploy": UPDATED, "scale": scaled, "status": a_status("converging", *slots)}
+    commands.answers = {
+        "deploy": UPDATED | {"can_roll_back": True},
+        "scale": scaled,
+        "status": a_status("converging", *slots),
+    }
     result = gary(agent, "deploy", compose_file, "--name", "shop", "--timeout", "0")
     report = result.stderr.partition("did not converge")[2]
     assert LONG in report
     assert "web: 2 of 2 healthy, 2 still on the old version" in report
     assert report.endswith("To roll back, run: gary rollback shop\n")
     assert gary(agent, "scale", "shop", "web=9", "--timeout", "0").stderr.endswith("gary scale shop web=2\n")
+    commands.answers["deploy"] = UPDATED | {"can_roll_back": False}
+    assert "To retry, fix the file" in gary(agent, "deploy", compose_file, "--name", "shop", "--timeout", "0").stderr
 
 
 @pytest.mark.parametrize(("later", "is_replaced"), [({}, True), ({"stamp": "b"}, True), ({"stamp": "a"}, False)])
