@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from gary.cli.command_table import MODULES
+from gary.system import shares
 
 REPOSITORY = Path(__file__).parents[3]
 OF_LINUX_COMMANDS = ("gary.cli.demo.cluster", "gary.cli.demo.engines", "gary.migration.state_directory")
@@ -31,9 +32,9 @@ LINUX_ATTRIBUTES = re.compile(
     r"SIGRT\w+|SIGPWR|sigtimedwait|sigwaitinfo|F_[GS]ETPIPE_SZ|CLOCK_BOOTTIME)"
 )
 """The attributes of the standard library that Python on macOS lacks."""
-ALLOWED = ("socket.TCP_CORK", "/proc/sys/kernel/random/boot_id")
+ALLOWED = ("socket.TCP_CORK", "/proc/sys/kernel/random/boot_id", "/proc/self/mountinfo")
 """Code that the agent shares sets the first on TCP sockets, and the client has only Unix sockets. The second tells
-whether the client runs on one of the hosts; where it is missing, it does not."""
+whether the client runs on one of the hosts; where it is missing, it does not. Without the third, no share is probed."""
 
 
 def _file(module: str) -> Path | None:
@@ -93,6 +94,12 @@ def test_no_code_of_a_client_command_names_a_module_attribute_or_path_of_linux()
         "gary.core.access.trust.envelope",
     } <= code.keys()
     assert [(module, use) for module, nodes in code.items() for use in _linux_uses(nodes) if use not in ALLOWED] == []
+
+
+def test_a_system_without_a_mount_table_has_no_shares(monkeypatch, tmp_path):
+    monkeypatch.setattr(shares, "_MOUNTS", tmp_path / "missing")
+    monkeypatch.setattr(shares, "_table", shares._MountTable())
+    assert (shares.real_path(tmp_path), shares.silent_shares()) == (str(tmp_path.resolve()), [])
 
 
 @pytest.mark.long
