@@ -84,7 +84,7 @@ def traces(host):
         "networks": sorted(host.docker("network", "ls", "--format", "{{.Name}}").split()),
         "links": sorted(re.findall(r"^\d+: ([^:@]+)", output("ip", "link"), re.MULTILINE)),
         "files": sorted(str(path) for path in files if path.parts[0] != "past"),
-        "owners of logs and samples besides shop": len(list(state.glob("past/*.*"))[1:]),
+        "owners of logs and samples besides shop": range(1, len(list(state.glob("past/*.*")))),
         "directories": sorted(path.name for path in directories.glob("*")),
         "loop devices": sorted(path for path in loops if str(host.agent.directory) in path),
         "rules": sorted(line.strip() for line in rules.splitlines()),
