@@ -61,6 +61,8 @@ async def guard(
     rules = table_removal("ip", name) + _rules(f"ip {name}", bridges, isolated)
     rules += _ENDED.format(table=f"ip {name}", ended=ENDED_RULES) if bridges else ""
     rules += table_removal("ip6", name) + _rules(f"ip6 {name}", {*with_ipv6, *isolated}, isolated)
+    if bridges:  # A table that stays deleted would look like damage, and cause a repair of the whole router.
+        rules += f"table ip6 {name} {{\n}}\n"
     await host.load(name, rules)
 
 

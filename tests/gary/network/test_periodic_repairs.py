@@ -48,7 +48,6 @@ def wait_until_quiet(host: Host, wanted: Wanted) -> None:
         time.sleep(0.2)  # polling interval
 
 
-@pytest.mark.soak
 def test_the_first_setup_does_not_look_like_damage() -> None:
     with hosts(1) as (host,):
         set_up(host, Wanted((network(SHOP, 1),)))
