@@ -3,7 +3,9 @@
 import pytest
 
 from gary.cli.deploy.deploy_wait import STALL_TIMEOUT_S, DeployWatch, Progress
-from gary.spec import Partition
+from gary.runtime.base import Health
+from gary.spec import Partition, Update
+from tests.simulations.deploy.test_update_config import Shop, web
 from tests.simulations.replicated import OFTEN, Replicated, database
 from tests.simulations.support import app, cluster_of, first_of, settled, soak
 
@@ -18,11 +20,6 @@ def outcome(cluster, host, spec):
     watch = DeployWatch(answer["generation"], TIMEOUT_S, began, answer["stamp"])
     while True:
         status = cluster.answer(host, "status", {"app": "shop"})
-        print(
-            round(cluster.clock.now - began),
-            [(s["state"], s["reason"]) for s in status["slots"]],
-            [g["waiting"] and g["waiting"]["code"] for g in status.get("replication", ())],
-        )
         if (progress := watch.judge(status, cluster.clock.now)) is not Progress.GOING_ON:
             return progress, cluster.clock.now - began
         cluster.run(1.0)
@@ -60,6 +57,22 @@ def test_a_deploy_waits_until_stateless_replicas_are_replaced(fault):
     assert outcome(cluster, first, app(3, image="next"))[0] is Progress.WHOLE
 
 
+@pytest.mark.parametrize(("lost", "after_s"), [(1, 0.0), (2, 3.0)])
+def test_the_last_serving_replica_is_not_updated_while_the_other_one_fails_over(lost, after_s):
+    shop = Shop(1)
+    shop.begin(web("v1", Update(), 2))
+    (host,) = (host for host, request, _ in shop.running("web") if request.labels.slot == f"web/{lost}")
+    shop.cluster.kill(host)
+    shop.cluster.run(after_s)
+    shop.deploy(web("v2", Update(), 2))
+
+    def is_down():
+        return all(health is not Health.HEALTHY for _, _, health in shop.running("web", shop.cluster.live()))
+
+    assert not shop.cluster.run_until(is_down, 20.0, step_s=0.05)
+    assert shop.images(hosts=shop.cluster.live()) == ["v2", "v2"]
+
+
 @pytest.mark.parametrize(("partition", "lost"), [(Partition.HOLD, 0), (Partition.FAILOVER, 1)])
 def test_a_deploy_does_not_wait_for_data_that_no_failover_brings_back(partition, lost):
     cluster, home, others = replicated(partition)
@@ -73,3 +86,11 @@ def test_a_deploy_does_not_wait_for_a_replacement_that_no_host_can_run():
     cluster = settled(cluster_of(3, 1), app(3, replicas_per_node_max=1))
     cluster.kill(cluster.hosts[2])
     assert outcome(cluster, cluster.hosts[0], app(3, replicas_per_node_max=1, image="next"))[0] is Progress.STUCK
+
+
+def test_the_last_serving_replica_is_updated_if_the_other_one_finds_no_host():
+    cluster = settled(cluster_of(2, 1), app(2, replicas_per_node_max=1))
+    cluster.kill(cluster.hosts[1])
+    cluster.deploy(host := cluster.hosts[0], app(2, replicas_per_node_max=1, image="next"))
+    cluster.run(20.0)
+    assert [host.data.requests[id].service.image for id in host.engine.living(cluster.clock.now)] == ["next"]

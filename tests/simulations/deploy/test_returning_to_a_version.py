@@ -83,7 +83,8 @@ def test_the_checker_notices_if_the_earlier_rollout_counts(monkeypatch: pytest.M
     assert "exceeding its parallelism" in finding
 
 
-def test_the_checker_lets_a_replica_that_is_being_replaced_take_the_next_version_first() -> None:
+def test_the_checker_lets_a_replica_that_is_being_replaced_take_the_next_version_first(monkeypatch) -> None:
+    monkeypatch.setattr("gary.core.deployments.updates.failure_monitor.FAILOVER_PATIENCE_S", 0.0)
     cluster, safely = cluster_of(3, 1, has_private_networks=True), Safely()
     cluster.watch(safely)
     for host in cluster.hosts:

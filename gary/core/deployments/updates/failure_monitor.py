@@ -30,6 +30,8 @@ from gary.model.reasons import UNHEALTHY, ReasonCode
 
 RECOVERY_S = 30.0
 """After a crash has failed an update, the container must be healthy for at least this long."""
+FAILOVER_PATIENCE_S = 10.0
+"""The last healthy replica waits this long for a lost one to get a host. That one then counts in the usual order."""
 
 
 @dataclass(slots=True)
@@ -58,6 +60,13 @@ class UpdateMonitor:
         if now < due_at_s:
             wake_up.by(due_at_s)
         return now < due_at_s
+
+    def has_patience(self, slot: Slot, now: float, wake_up: WakeUp) -> bool:
+        """Whether a slot whose ``delays`` are over may still wait for the failover of another one."""
+        is_patient = now < self._pending[slot].since_s + FAILOVER_PATIENCE_S
+        if is_patient:
+            wake_up.by(now + 1.0)  # The end of a suspicion causes no evaluation.
+        return is_patient
 
     def replacement_failed(self, slot: Slot, reason: str) -> None:
         """Record that the slot's new container could not be created or started."""

@@ -17,7 +17,7 @@ from dataclasses import dataclass, replace
 from gary.core.deployments.containers.dependencies import blocks_hook
 from gary.core.deployments.documents.promises import Promise, PromiseState
 from gary.core.deployments.documents.state import State
-from gary.core.deployments.scheduling.assignment import current_slots, live_promises
+from gary.core.deployments.scheduling.assignment import current_slots, is_believed_healthy, live_promises
 from gary.core.deployments.scheduling.cluster_view import ClusterView
 from gary.core.deployments.scheduling.faulty_hosts import cannot_update
 from gary.core.deployments.scheduling.placement import refusal, requirement
@@ -26,7 +26,7 @@ from gary.core.deployments.updates.choose_settings import parallelism, plan
 from gary.core.deployments.updates.update_records import UpdateStage
 from gary.core.deployments.updates.update_verdict import failed_updates, is_halted, is_watched
 from gary.core.host.resources import AvailableResources
-from gary.model.identity import Slot, service_of
+from gary.model.identity import NodeId, Slot, service_of
 from gary.model.reasons import ReasonCode
 from gary.spec import FailureAction, Service
 
@@ -138,6 +138,16 @@ def waits_for(state: State, view: ClusterView, own: Promise) -> tuple[Slot, ...]
 def _has_failed_here(state: State, own: Promise) -> bool:
     status = state.updates.status_of(own.node, own.slot)
     return status is not None and status.stage is UpdateStage.FAILED and status.generation == state.effective
+
+
+def is_last_during_failover(state: State, view: ClusterView, own: Promise, unresponsive: Collection[NodeId]) -> bool:
+    """Whether this is the service's only healthy replica, while the host of another one has stopped responding."""
+    if not unresponsive or own.state is not PromiseState.HEALTHY:
+        return False
+    slots = (slot for slot in _slots_of(state, view, service_of(own.slot)) if slot != own.slot)
+    others = [promise for slot in slots for promise in state.active_promises.get(slot, ())]
+    is_served = any(is_believed_healthy(each, view) and each.node not in unresponsive for each in others)
+    return not is_served and any(each.node in unresponsive for each in others)
 
 
 def delay_s(state: State, view: ClusterView, own: Promise) -> float:

@@ -49,7 +49,7 @@ from gary.core.deployments.updates.replacements import (
     UpdateDelay,
     is_unstarted_replacement,
 )
-from gary.core.deployments.updates.replica_order import waits_for
+from gary.core.deployments.updates.replica_order import is_last_during_failover, waits_for
 from gary.core.deployments.updates.start_first import StartFirst, lack_of_memory, unfinished_switch
 from gary.core.deployments.volumes.data_check import misplaced_data
 from gary.model.identity import DeploymentId, Slot, service_of
@@ -164,6 +164,9 @@ class SlotUpdater:
             return UpdateDelay(waiting=update_waiting(Reason(waiting, ReasonCode.WAITING_FOR_SLOT)))
         if self._monitor.delays(state, view, promise, now, wake_up):
             return UpdateDelay(waiting=Reason("the update is waiting for the delay between replica updates to pass"))
+        is_last = is_last_during_failover(state, view, promise, self._node.cluster.unresponsive)
+        if is_last and not starts_first(state, promise) and self._monitor.has_patience(promise.slot, now, wake_up):
+            return UpdateDelay(waiting=Reason("the update is waiting for another replica to fail over"))
         return self._moved(state, view, promise, containers, now, wake_up)
 
     def _may_update(
