@@ -17,6 +17,7 @@ from gary.cli.exit_codes import NotConverged
 from gary.core.replication.home import versions
 from gary.core.replication.home.versions import UPDATES_MAX
 from gary.model.host_faults import Overload
+from gary.runtime.memory import Behaviour
 from gary.spec import Condition, Dependency, FailureAction, Partition, RestartCondition, RestartPolicy, Spec, Update
 from gary.volumes.replication.snapshots import StoreContents
 from simulations.content import snapshot_stores
@@ -127,6 +128,16 @@ def test_a_failed_update_advises_a_rollback_first_and_the_failed_rollback_names_
     assert "first run: gary rollback shop" in failure
     assert restore_in(it.rollback_failure()) == restore_in(failure)
     it.follow(failure)
+
+
+@pytest.mark.long
+def test_a_deploy_that_ends_at_the_first_crash_names_the_snapshot(it):
+    it.start()
+    for host in it.cluster.hosts:
+        host.engine.behave("slow", Behaviour(ends_after_s=3.0))
+    failure = it.failure_of(version("slow"))
+    assert "first run: gary rollback shop" in failure
+    assert it.before_updates()[0] in restore_in(failure)
 
 
 @pytest.mark.long

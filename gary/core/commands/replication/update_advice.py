@@ -34,7 +34,11 @@ def update_advice(state: State, survey: Survey, now_s: float) -> Iterator[Update
     snapshots = sorted((each for each in listed if each.before_update), key=lambda each: each.position, reverse=True)
     for slot in survey.slots:
         promise = state.promise(survey.record.home, slot)
-        if promise is None or promise.state is not PromiseState.FAILING or promise.reason_code not in _PROGRAM_FAILURES:
+        if promise is None:
+            continue
+        # A deploy ends at the first crash of its update, before the replica counts as failing.
+        has_crashed = any(status.slot == slot and status.has_crashed for status in state.updates.failed)
+        if not (promise.reason_code in _PROGRAM_FAILURES if promise.state is PromiseState.FAILING else has_crashed):
             continue
         own = [each for each in snapshots if slot in each.before_update]
         # If the new version has been healthy and the service has changed hosts since, the host is the likelier cause.
@@ -44,7 +48,9 @@ def update_advice(state: State, survey: Survey, now_s: float) -> Iterator[Update
             changed = (s for s, version in snapshot.before_update.items() if version != wanted_fingerprint(state, s))
             needs_rollback = any(_would_write(state, survey, other, slot) for other in changed)
             # A new version that runs and is not healthy yet may be migrating its data.
-            if not (needs_rollback and promise.reason_code is ReasonCode.STARTED):
+            is_migrating = needs_rollback and promise.reason_code is ReasonCode.STARTED and not has_crashed
+            is_restored = promise.state is PromiseState.HEALTHY and not needs_rollback
+            if not (is_migrating or is_restored):
                 yield UpdateAdvice(slot, snapshot, needs_rollback)
 
 
