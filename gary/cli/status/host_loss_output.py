@@ -22,8 +22,8 @@ _HOST_LOSS: Final = {
 _LACKS: Final = {
     "private_network": "waits for 'gary promote'; its network_mode rules out an automatic failover",
     "third_node": (
-        "waits for 'gary promote'; 'partition: failover' needs three nodes that are up; if you have only two, add a "
-        "third machine with 'gary setup --voter HOST'"
+        "waits for 'gary promote'; 'partition: failover' needs three nodes that are up; bring back any that is down, "
+        "or add a third machine with 'gary setup --voter HOST'"
     ),
 }
 
@@ -50,7 +50,8 @@ def without_known_outcomes(answer: DeployReply) -> DeployReply:
 
     def is_known(row: HostLossRow) -> bool:
         is_safe = row["outcome"] == "fails_over" and not (row.get("now") or "lacks" in row)
-        return is_safe and row["service"] in before["fails_over"]
+        is_cache = row["outcome"] == "cache" and row["service"] in before["caches"]
+        return is_cache or (is_safe and row["service"] in before["fails_over"])
 
     return {
         **answer,

@@ -25,9 +25,10 @@ class HostLossRow(TypedDict):
 
 
 class EarlierOutcomes(TypedDict):
-    """The services that failed over, or changed their address, with the previous spec."""
+    """The services that failed over, were caches, or changed their address, with the previous spec."""
 
     fails_over: list[str]
+    caches: list[str]
     address_changes: list[str]
 
 

@@ -161,6 +161,19 @@ def test_a_deploy_offers_a_rollback_only_if_a_release_has_worked(shop):
     assert shop.target() == 3
 
 
+def test_a_crash_loop_after_a_rollback_suggests_no_rollback_that_is_refused(shop):
+    def fixes():
+        return " ".join(row["fix"] for row in shop.run("status", 0.0)["problems"] if row["code"] == "crash_loop")
+
+    shop.web("web1")
+    shop.web("web2-bad")
+    assert "gary rollback shop" in fixes()
+    shop.behave("web1", CRASH)
+    shop.run("rollback")
+    assert "gary logs" in fixes()
+    assert "gary rollback" not in fixes()
+
+
 def test_a_release_that_was_replaced_before_it_ran_is_no_target(shop):
     shop.web("web1")
     shop.web("web2", wait_s=0.1)

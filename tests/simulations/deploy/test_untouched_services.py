@@ -100,3 +100,18 @@ def test_a_deploy_of_one_service_succeeds_beside_a_paused_update_which_a_rollbac
         assert run_gary(cluster, cluster.hosts[0], "deploy", str(file), "--service", "web")[0] == 0
     assert outcomes(cluster) == ["succeeded", "succeeded", "failed", "succeeded"]
     assert cluster.answer(cluster.hosts[0], "rollback", {"app": "shop", "dry_run": True})["to_generation"] == 1
+
+
+@pytest.mark.long
+def test_only_the_deploy_that_makes_a_service_a_cache_says_so(tmp_path):
+    cluster, file = cluster_of(2, 1), tmp_path / "compose.yaml"
+
+    def deploy(image):
+        cache = "{image: cache, volumes: ['data:/data'], x-gary: {partition: heal}}"
+        file.write_text(f"{{name: shop, services: {{web: {{image: {image}}}, cache: {cache}}}, volumes: {{data: }}}}")
+        errors = io.StringIO()
+        assert run_gary(cluster, cluster.hosts[0], "deploy", str(file), errors=errors)[0] == 0
+        return errors.getvalue()
+
+    assert "marks as a cache" in deploy("one")
+    assert "marks as a cache" not in deploy("two")

@@ -178,7 +178,7 @@ def _release_of(state: State, generation: Generation) -> Release:
 def _crash_notes(state: State, target: Generation, steady: Generation | None) -> Iterator[str]:
     """Yield a note if the last release that has worked has crashed. ``steady``: the last one that has not."""
     if (last := default_target(state)) is not None and last != steady and target == (steady or last):
-        crashed = f"a service of generation {state.number(last)} crashed in its first minutes"
+        crashed = f"generation {state.number(last)} has a version of a service that has crashed or failed"
         if steady is None:
             yield f"{crashed}, but no earlier release that has worked without a crash is kept"
         else:
@@ -200,7 +200,9 @@ def _target(state: State, number: int | None, steady: Generation | None, hint: s
     if number is None:
         target = steady or default_target(state)
         if target is None:
-            message = f"cannot roll back {state.name}: it has no earlier release that has worked and is still kept"
+            message = (
+                f"cannot roll back {state.name}: no earlier release is kept that has worked, and differs from this one"
+            )
             raise CommandError(ErrorCode.NOT_FOUND, message, hint)
         return target
     assert state.effective is not None

@@ -152,10 +152,13 @@ def _plan_replication(
     planned["address_changes"] = deploy_warnings.changing_addresses(spec, rooms, waiting)
     if old is None:
         return
-    before, now = map(
-        replication_check.failing_over, (replication_check.host_loss(old, rooms, ()), planned["host_loss"])
-    )
-    planned["before"] = {"fails_over": before, "address_changes": deploy_warnings.changing_addresses(old, rooms, set())}
+    earlier = replication_check.host_loss(old, rooms, ())
+    before, now = map(replication_check.failing_over, (earlier, planned["host_loss"]))
+    planned["before"] = {
+        "fails_over": before,
+        "caches": [row["service"] for row in earlier if row["outcome"] == replication_check.HostLoss.CACHE],
+        "address_changes": deploy_warnings.changing_addresses(old, rooms, set()),
+    }
     if lowered := [row["service"] for row in planned["host_loss"] if row["service"] in set(before) - set(now)]:
         planned["stops_failing_over"] = lowered
 

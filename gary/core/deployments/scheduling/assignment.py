@@ -195,7 +195,8 @@ def reason_to_withdraw(state: State, view: ClusterView, own: Promise) -> Withdra
     to run it. The slots of a service that only a newer Gary understands are unknown, so they never count as removed.
     """
     if state.versions.is_understood(own.slot) and not is_wanted(state, view, own.slot):
-        return Withdrawal("no longer part of the deployment")
+        is_stopped = service_of(own.slot) in state.stopped_services
+        return Withdrawal("the service is stopped" if is_stopped else "no longer part of the deployment")
     if (own.node, own.slot) in state.data_moves.moved_away:
         return Withdrawal("the replica was moved to another node with its data")
     if state.data.is_superseded(own):

@@ -40,6 +40,7 @@ from gary.core.deployments.status.group_health import GroupHealth
 from gary.core.deployments.status.memory_waits import RoomOf, awaited_bytes
 from gary.core.deployments.status.zone_risks import zone_risks
 from gary.core.deployments.updates.choose_settings import is_job
+from gary.core.deployments.updates.manual_rollback import default_target
 from gary.core.deployments.volumes.data_places import stopped_slots, stored_data, tied_to_data, where
 from gary.core.deployments.volumes.home_nodes import is_stateful
 from gary.core.deployments.volumes.home_records import nodes_with_old_copy
@@ -453,7 +454,8 @@ def _of_crash_loops(state: State, assignments: Iterable[SlotAssignment]) -> Iter
         if each.holder is not None and (loop := crash_loop_of(state, each.holder)):
             name, cause = service_of(each.slot), loop.reason
             fix = _read_logs(state, name)
-            if loop.is_early and each.slot in state.updates.last_statuses and name not in untouched_services(state):
+            is_update = each.slot in state.updates.last_statuses and name not in untouched_services(state)
+            if loop.is_early and is_update and default_target(state) is not None:
                 fix += shell_command("; to return to the last release, run: gary rollback {}", state.name)
             yield Problem(loop.node, ProblemCode.CRASH_LOOP, f"{name} keeps crashing: {cause}", fix, item=each.slot)
 

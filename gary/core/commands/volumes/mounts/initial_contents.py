@@ -315,7 +315,7 @@ def _report_new_mount(
         has = "may have" if any(imprints[node] == UNKNOWN for node in passed_over) else "has"
         plan.warnings.append(
             f"{path} {has} different contents on {hosts.named(passed_over)}, but no replica is placed there; to use "
-            "those contents, add a constraint or run 'gary release SLOT --to HOST'"
+            "those contents, add a constraint or run 'gary release APP/SERVICE --to HOST'"
         )
 
 
