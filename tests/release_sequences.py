@@ -28,6 +28,8 @@ NOTICE_S = 30.0
 CHECK_INTERVAL_S, CHECK_RETRIES = 2, 2
 DETECTION_S = CHECK_INTERVAL_S * CHECK_RETRIES
 """A server that stops answering is unhealthy this much later, at most."""
+RESTART_S = 3.0
+"""If a server turns unhealthy between the update's end and the command's next poll, the command awaits its restart."""
 _DELAYS_S = (0, 0, 1, 2, 3, 4, 5, 6, 8, 12, 15, 25, 40, 60)
 
 
@@ -221,7 +223,8 @@ class Trial:
 
         if code == 0:
             assert not is_watched, "a release that failed within the watched time has exited with 0"
-            assert min(crashes())[0] > ended - world.slack_s, "a crash before the command's end has not failed it"
+            slack_s = world.slack_s + RESTART_S * (fault.kind is Kind.UNHEALTHY)
+            assert min(crashes())[0] > ended - slack_s, "a crash before the command's end has not failed it"
             self._check_notification(fault, crashes)
             assert world.ask("status")["state"] != "whole", "the application is whole in a crash loop"
         self.tally[f"{fault.kind}, {'exit code 1 or more' if code else 'reported later'}"] += 1
@@ -235,6 +238,8 @@ class Trial:
 
     def _check_notification(self, fault: Fault, crashes: Callable[[], Iterator[tuple[float, str]]]) -> None:
         world, limit = self.world, self.world.now() + 4 * fault.noticed_after_s + 2 * NOTICE_S
+        while self._has_open_alarm() and world.now() < min(crashes())[0]:  # It is about the previous release.
+            world.sleep(1.0)
         while not self._has_open_alarm():
             of_slots = [sorted(at for at, other in crashes() if other == slot) for slot in {s for _, s in crashes()}]
             within_s = NOTICE_S + world.pause_s + world.slack_s

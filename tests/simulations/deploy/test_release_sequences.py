@@ -138,3 +138,10 @@ def test_a_bad_release_never_counts_as_a_success(seeds: Sequence[int], tmp_path:
     print(f"failed: {[seed for seed, text in reports.items() if text]}", dict(sorted(tally.items())))
     if failed := [f"{text}\nreplay with: GARY_TEST_SEEDS={seed} {replay}" for seed, text in reports.items() if text]:
         pytest.fail("\n\n".join(failed), pytrace=False)
+
+
+@pytest.mark.long
+def test_the_trial_notices_an_ignored_health_check_during_the_rest_of_the_update(tmp_path, monkeypatch):
+    monkeypatch.setattr("gary.core.deployments.updates.failure_monitor.is_rolling", lambda state, view: False)
+    case = generate(42)
+    assert "a crash before the command's end" in Trial(case, SimulatedWorld(case, tmp_path), Counter()).run()
