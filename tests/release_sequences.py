@@ -238,13 +238,17 @@ class Trial:
 
     def _check_notification(self, fault: Fault, crashes: Callable[[], Iterator[tuple[float, str]]]) -> None:
         world, limit = self.world, self.world.now() + 4 * fault.noticed_after_s + 2 * NOTICE_S
-        while self._has_open_alarm() and world.now() < min(crashes())[0]:  # It is about the previous release.
+
+        def after_third_crash(seconds: float) -> float:
+            of_slots = [sorted(at for at, other in crashes() if other == slot) for slot in {s for _, s in crashes()}]
+            return min((times[2] + seconds + world.slack_s for times in of_slots if len(times) > 2), default=limit)
+
+        is_earlier = self._has_open_alarm()  # The alarm of the previous release may stay open.
+        while is_earlier and world.now() < after_third_crash(0.0):
             world.sleep(1.0)
         while not self._has_open_alarm():
-            of_slots = [sorted(at for at, other in crashes() if other == slot) for slot in {s for _, s in crashes()}]
-            within_s = NOTICE_S + world.pause_s + world.slack_s
-            due = min((times[2] + within_s for times in of_slots if len(times) > 2), default=limit)
-            assert world.now() < due, f"no notification by {due:.1f} s; crashes: {of_slots}"
+            due = after_third_crash(NOTICE_S + world.pause_s)
+            assert world.now() < due, f"no notification by {due:.1f} s; crashes: {sorted(crashes())}"
             world.sleep(1.0)
 
     def _has_open_alarm(self) -> bool:
