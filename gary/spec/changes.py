@@ -24,6 +24,7 @@ from gary.spec.model import (
     Mount,
     Network,
     Port,
+    PullPolicy,
     Resources,
     RestartCondition,
     RestartPolicy,
@@ -425,6 +426,6 @@ def _display(value: object) -> str:
             return f"{value:g}"
         case str() if value.startswith("seccomp={"):
             return "seccomp profile"
-        case "":
+        case "" | PullPolicy.UNSAID:
             return "none"
     return str(value)

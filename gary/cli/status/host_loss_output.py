@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 _HOST_LOSS: Final = {
     "fails_over": "restarts on another host, from a copy of what it has written to disk",
     "needs_promote": "waits for 'gary promote'; to automate that, add 'partition: failover' to x-gary",
-    "waits": "waits for that host; 'gary deploy --dry-run' says why, and what to change",
+    "waits": "waits for that host; the warnings of 'gary deploy --dry-run' say why, and what to change",
     "cache": (
         "restarts on another host without its data, which 'partition: heal' marks as a cache; "
         "its volumes there are empty, or as it left them earlier"

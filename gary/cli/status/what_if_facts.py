@@ -184,9 +184,7 @@ def detail(row: ReplicaLoss) -> str:
     """Describe a replica's row in words, without its outcome and remedy."""
     parts = [f"probably to {row['to']}" if row["to"] else "", row["reason"]]
     if (age_s := row["lost_writes_s"]) is not None:
-        parts.append(
-            f"loses the last {age_s} s of writes to disk" if row["to"] else f"its newest copy is {age_s} s old"
-        )
+        parts.append(f"loses about {age_s} s of writes to disk" if row["to"] else f"its newest copy is {age_s} s old")
     return "; ".join(filter(None, parts))
 
 

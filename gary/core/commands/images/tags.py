@@ -216,7 +216,8 @@ def _by_registry(image_request: ImageRequest, found: ImageSources, existing: Pin
     kept = running or existing
     if kept is None:
         return _leave_unpinned(image_request, found, reply.reason)
-    return ResolvedImage(kept, notes=(f"using the existing image {kept.identity} for {name}: {reply.reason}",))
+    cause = reply.reason.removeprefix(f"{name}: ")
+    return ResolvedImage(kept, notes=(f"using the existing image {kept.identity} for {name}: {cause}",))
 
 
 def _from_registry_reply(image_request: ImageRequest, found: ImageSources, reply: Pin) -> ResolvedImage:
