@@ -151,7 +151,7 @@ def test_replication_begins_once_a_missing_package_is_installed(shop):
     status = f"gary status {shop.name} > status"
     with without("btrfs-progs", shop.hosts):
         shop.write({"db": DATABASE | readme.FAILOVER})
-        shop.first.run(f"{readme.DEPLOY} --detach")
+        shop.first.run(f"{readme.DEPLOY} --detach --allow-pending")
         in_parallel(lambda host: host.until(f"journalctl -u gary | grep '{shop.name}.*btrfs is not'"), shop.hosts)
         shop.first.until(f"{status}; grep 'btrfs is not installed' status")
     repaired_at = time.monotonic()

@@ -315,6 +315,6 @@ unmount_the_data() {
 
 remove_the_package() {
     if dpkg-query --show gary >/dev/null 2>&1; then apt_get purge gary; fi
-    rm -f /var/lib/gary/gary.sqlite.before-upgrade*
+    rm -f /run/gary-reboot.lock /var/lib/gary/gary.sqlite.before-upgrade*
     rm -rf $work $old_files $reboot_record
 }
