@@ -71,7 +71,7 @@ def test_the_printed_rules_open_a_firewall_and_nat_is_recognized(scene):
     assert "NAT" not in output
     third.run("\n".join(line for line in output.splitlines() if line.startswith("    nft")))
     (laptop.home / "other.deb").write_text("not a package")
-    assert "cannot install the package on node-1" in laptop.run(
+    assert "cannot use the package on node-1" in laptop.run(
         "gary setup --package other.deb root@node-1 root@node-3 --yes", exit_code=1
     )
 
