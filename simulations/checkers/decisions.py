@@ -48,6 +48,8 @@ class Decisions(Checker):
                 view = host.agent.view(state)
                 document = deployment.document
                 known = (id, document.epoch, document.replica.heads(), self._seen_by(host), *_other_inputs(view))
+                if len(state.heads) > 1:  # Until concurrent commands are merged, each node stays with the one it has.
+                    known += (state.followed,)
                 decision = self._decision_of(host, id, known, state, view)
                 other, theirs = decided.setdefault(known, (host.name, decision))
                 if theirs != decision:
