@@ -68,7 +68,8 @@ class _Use:
         if not is_quoted and _PROSE.fullmatch(term):
             words = _words(term)
             return any(word in self.words or (len(word) > _STEM_CHARACTERS and word in self._folded) for word in words)
-        return folded in self._folded or bool(_words(term) & self.words)
+        is_cut = any(own.startswith(word) for word in _words(term) if len(word) > _SHORT_MAX for own in self.words)
+        return folded in self._folded or bool(_words(term) & self.words) or is_cut
 
 
 @dataclass(slots=True)

@@ -11,6 +11,7 @@ import pytest
 
 from gary.compose import ComposeError, ComposeErrors, Source, keys, read
 from gary.compose.errors import Problems
+from gary.compose.redaction import Redactor
 
 CONSONANTS = "bcdfghjkmpqvwxz"
 FORMS = (
@@ -181,3 +182,9 @@ def test_a_dotenv_file_that_disables_itself_is_refused(tmp_path: Path, value: st
             read(sources, {}.get)
     else:
         assert read(sources, {}.get).spec.services[0].image == "web:1"
+
+
+def test_a_resolved_path_that_is_cut_within_a_word_shows_the_variable():
+    redactor = Redactor()
+    redactor.add_use("path", "$PW", "./x/../hunter2", {"PW": "./x/../hunter2"})
+    assert redactor.redacted("no service mounts '/srv/shop/hunt'", "path") == "no service mounts '$PW'"
