@@ -226,10 +226,23 @@ def _winner(heads: Sequence[Head], key: Key) -> Head:
         if defining.spec.service(key.service) is None:
             return defining
         heads = [head for head in heads if head.spec.service(key.service)]
-    standing = (head for head in heads if not is_outranked(head, key, heads))
+    standing = (head for head in heads if not _is_undone(head, key, heads))
     best = max(standing, key=lambda head: (_write(head, key).original, _write(head, key)))
     without = (head for head in heads if key.setting is Setting.DEFINITION and key not in head.registers.writes)
     return next((head for head in without if _has_seen(head, _write(best, key))), best)
+
+
+def _is_undone(head: Head, key: Key, heads: Sequence[Head]) -> bool:
+    """Whether a write that counts as an earlier one has replaced that of ``head``. Any other wins by its rank.
+
+    One that returns to the same command does not undo what Gary has changed since then, such as a pin.
+    """
+    own = _write(head, key)
+
+    def may_undo(earlier: Write | None) -> bool:
+        return earlier is not None and not (earlier < own == replace(earlier, steps=own.steps, node=own.node))
+
+    return is_outranked(head, key, [each for each in heads if may_undo(_write(each, key).brings_back)])
 
 
 def is_outranked(head: Head, key: Key, heads: Sequence[Head]) -> bool:

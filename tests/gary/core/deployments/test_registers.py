@@ -211,6 +211,11 @@ def test_a_deploy_that_was_rolled_back_leaves_the_definitions_as_if_it_had_never
     assert decoded.writes[key].brings_back == back.registers.writes[key].brings_back is not None
 
 
+def test_an_automatic_rollback_keeps_a_concurrent_pin_of_the_version_that_it_returns_to():
+    pinned = command(FIRST, B, "pin", "web", 0, 1100)
+    assert merge(failed_and_back(FIRST, A, service(image="bad"), 1200)[1], pinned).spec == pinned.spec
+
+
 def test_a_command_replaces_the_one_that_a_merge_has_kept_against_a_failed_deploy() -> None:
     working = deploy_only(FIRST, A, service(image="2"), 1100)
     merged = merge(working, failed_and_back(FIRST, B, service(image="bad"), 1900)[1])
