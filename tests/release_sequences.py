@@ -28,8 +28,8 @@ NOTICE_S = 30.0
 CHECK_INTERVAL_S, CHECK_RETRIES = 2, 2
 DETECTION_S = CHECK_INTERVAL_S * CHECK_RETRIES
 """A server that stops answering is unhealthy this much later, at most."""
-RESTART_S = 3.0
-"""If a server turns unhealthy between the update's end and the command's next poll, the command awaits its restart."""
+RESTART_S, UNHEALTHY_RESTART_S = 1.0, 3.0
+"""If a container fails between the update's end and the command's next poll, the command awaits its restart."""
 _DELAYS_S = (0, 0, 1, 2, 3, 4, 5, 6, 8, 12, 15, 25, 40, 60)
 
 
@@ -223,7 +223,7 @@ class Trial:
 
         if code == 0:
             assert not is_watched, "a release that failed within the watched time has exited with 0"
-            slack_s = world.slack_s + RESTART_S * (fault.kind is Kind.UNHEALTHY)
+            slack_s = world.slack_s + (UNHEALTHY_RESTART_S if fault.kind is Kind.UNHEALTHY else RESTART_S)
             assert min(crashes())[0] > ended - slack_s, "a crash before the command's end has not failed it"
             self._check_notification(fault, crashes)
             assert world.ask("status")["state"] != "whole", "the application is whole in a crash loop"

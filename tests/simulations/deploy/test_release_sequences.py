@@ -141,7 +141,8 @@ def test_a_bad_release_never_counts_as_a_success(seeds: Sequence[int], tmp_path:
 
 
 @pytest.mark.long
-def test_the_trial_notices_an_ignored_health_check_during_the_rest_of_the_update(tmp_path, monkeypatch):
+@pytest.mark.parametrize("seed", [10, 42], ids=["crash", "failed check"])
+def test_the_trial_notices_an_ignored_failure_during_the_rest_of_the_update(tmp_path, monkeypatch, seed):
     monkeypatch.setattr("gary.core.deployments.updates.failure_monitor.is_rolling", lambda state, view: False)
-    case = generate(42)
+    case = generate(seed)
     assert "a crash before the command's end" in Trial(case, SimulatedWorld(case, tmp_path), Counter()).run()
