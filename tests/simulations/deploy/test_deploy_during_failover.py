@@ -73,6 +73,27 @@ def test_the_last_serving_replica_is_not_updated_while_the_other_one_fails_over(
     assert shop.images(hosts=shop.cluster.live()) == ["v2", "v2"]
 
 
+def test_a_delay_does_not_use_up_the_last_replicas_wait_for_a_failover():
+    shop, slowly = Shop(1), Update(delay_s=20.0)
+    shop.begin(web("v1", slowly, 2))
+    shop.deploy(web("v2", slowly, 2))
+
+    def updated():
+        running = shop.running("web")
+        return [host for host, request, health in running if (request.service.image, health) == ("v2", Health.HEALTHY)]
+
+    assert shop.cluster.run_until(updated, 20.0, step_s=0.05)
+    shop.cluster.run(23.0)  # The watch of the first replica, and most of the delay.
+    assert shop.images() == ["v1", "v2"]
+    shop.cluster.kill(*updated())
+
+    def is_down():
+        return all(health is not Health.HEALTHY for _, _, health in shop.running("web", shop.cluster.live()))
+
+    assert not shop.cluster.run_until(is_down, 40.0, step_s=0.05)
+    assert shop.images(hosts=shop.cluster.live()) == ["v2", "v2"]
+
+
 @pytest.mark.parametrize(("partition", "lost"), [(Partition.HOLD, 0), (Partition.FAILOVER, 1)])
 def test_a_deploy_does_not_wait_for_data_that_no_failover_brings_back(partition, lost):
     cluster, home, others = replicated(partition)

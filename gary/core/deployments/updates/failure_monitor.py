@@ -36,11 +36,15 @@ FAILOVER_PATIENCE_S = 10.0
 
 @dataclass(slots=True)
 class _PendingUpdate:
-    """A slot that the rolling update reached at ``since_s``. ``failure``: why its new container failed, if it did."""
+    """A slot that the rolling update reached at ``since_s``. ``failure``: why its new container failed, if it did.
+
+    ``patient_until_s``: the end of its wait for another slot's failover, once that has begun.
+    """
 
     generation: Generation | None
     since_s: float
     failure: str = ""
+    patient_until_s: float | None = None
 
 
 class UpdateMonitor:
@@ -62,8 +66,11 @@ class UpdateMonitor:
         return now < due_at_s
 
     def has_patience(self, slot: Slot, now: float, wake_up: WakeUp) -> bool:
-        """Whether a slot whose ``delays`` are over may still wait for the failover of another one."""
-        is_patient = now < self._pending[slot].since_s + FAILOVER_PATIENCE_S
+        """Whether a slot whose ``delays`` are over may still wait for a failover. The first call starts the timer."""
+        pending = self._pending[slot]
+        if pending.patient_until_s is None:
+            pending.patient_until_s = now + FAILOVER_PATIENCE_S
+        is_patient = now < pending.patient_until_s
         if is_patient:
             wake_up.by(now + 1.0)  # The end of a suspicion causes no evaluation.
         return is_patient
