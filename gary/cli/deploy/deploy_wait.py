@@ -269,7 +269,7 @@ def _not_converged_message(
     if progress is Progress.JOB_FAILED:
         why = f"job {_jobs(status, 'failed')[0]['slot']} failed"
     if progress is Progress.CRASHED:
-        why = f"the new version of {rolling_update_status.crashed(status)[0]} has failed"
+        why = f"the update of {rolling_update_status.crashed(status)[0]} has failed"
     causes = (*causes_with_fixes(status), *rolling_update_status.lines(status), *problem_lines(status))
     details = [f"  {line}" for line in causes]
     unreplicated = (group for group in status.get("replication", ()) if not group["is_replicated"])

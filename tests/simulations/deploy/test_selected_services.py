@@ -165,7 +165,7 @@ def test_the_command_reports_only_on_its_own_services(it):
     it.deploy()
     it.fails("worker:2")
     it.services["worker"]["image"], it.services["db"]["image"] = "worker:2", "db:2"
-    assert "the new version of worker has failed" in it.deploy("--service worker", 1)
+    assert "the update of worker has failed" in it.deploy("--service worker", 1)
     assert "shop/db: whole, 1 healthy" in it.deploy("--service db")
     assert not is_whole(it.cluster, it.at)
 
