@@ -7,6 +7,7 @@ import random
 from collections import Counter, defaultdict, deque
 from contextlib import contextmanager
 from dataclasses import replace
+from itertools import product
 
 import pytest
 
@@ -317,11 +318,28 @@ def replica_work(replicas):
     return work
 
 
+def has_level_calls(few, many):
+    one_call_per_pair = 72 - 24  # This much more if an evaluation compared each slot with every other one.
+    return many["update"]["calls"] < few["update"]["calls"] + one_call_per_pair / 2
+
+
 def test_the_work_per_container_does_not_grow_with_the_number_of_replicas():
     few, many = replica_work(24), replica_work(72)
     assert {event: grown(few[event], many[event]) for event in few} == {event: {} for event in few}
-    one_call_per_pair = 72 - 24  # This much more if an evaluation compared each slot with every other one.
-    assert many["update"]["calls"] < few["update"]["calls"] + one_call_per_pair / 2
+    assert has_level_calls(few, many)
+
+
+@pytest.mark.soak
+def test_the_count_of_calls_notices_an_evaluation_that_compares_all_slots(monkeypatch):
+    evaluate = Deployment.evaluate
+
+    def evaluate_pairs(deployment, *arguments, **options):
+        for slot, other in product(deployment.state.by_slot, repeat=2):
+            slot.startswith(other)
+        return evaluate(deployment, *arguments, **options)
+
+    monkeypatch.setattr(Deployment, "evaluate", evaluate_pairs)
+    assert not has_level_calls(replica_work(24), replica_work(72))
 
 
 def calls_per_service(monkeypatch, count):
