@@ -158,12 +158,12 @@ def restore(
     """
     from gary.cli.backups import restored_secrets
     from gary.cli.backups.after_restore import missing_steps
-    from gary.cli.backups.backup_output import plan_lines, restored_lines
+    from gary.cli.backups.backup_output import changes_of_restore_lines, plan_lines, restored_lines
     from gary.cli.backups.backup_steps import (
         as_duplicate,
         begin_restore,
-        check_databases_stay,
         finish_restore,
+        planned_changes,
         repository_arguments,
         result_of,
     )
@@ -216,9 +216,10 @@ def restore(
     shown["changed_secrets"] = changed
     if not dry_run:
         restored_secrets.check_chosen(name, changed)
-    if found["databases"] and not new_data:
+    if found["exists"] and not new_name:
         assumed = {secret["name"]: secret["use"] or SecretChoice.PRESENT for secret in changed}
-        check_databases_stay(agent, found, assumed, replaces=replace)
+        shown["changes"] = changes = planned_changes(agent, found, assumed, replaces=replace, new_data=new_data)
+        lines += changes_of_restore_lines(changes)
     if not as_json:
         print_stdout(*lines, *notes, *restored_secrets.secret_lines(changed))
     if not dry_run:

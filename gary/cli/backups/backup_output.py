@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from rich.console import RenderableType
 
+from gary.cli.deploy.plan_output import change_lines
 from gary.cli.output.sizes import format_size
 from gary.cli.output.tables import TextTable
 from gary.text.shell_commands import shell_command
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
         RestorePlan,
         RestoreStatus,
     )
+    from gary.protocol.replies.deploy import ChangeRow
     from gary.protocol.replies.status import StatusReply
 
 _UNITS = (("days", 86_400, 2), ("h", 3600, 2), ("min", 60, 2), ("s", 1, 0))
@@ -85,6 +87,11 @@ def plan_lines(plan: RestorePlan) -> list[str]:
     ]
 
 
+def changes_of_restore_lines(changes: Sequence[ChangeRow]) -> list[str]:
+    lines = [f"  {line}" for line in change_lines(changes)]
+    return ["the services go back to the backup's definitions:", *lines] if lines else []
+
+
 def _kept_lines(restore: RestoreStatus, label: str) -> list[str]:
     """Return a line for each volume, path and snapshot that has data which the restore has replaced."""
 
@@ -113,7 +120,9 @@ def last_backup_line(status: StatusReply, command: str | None) -> str:
     """``command`` makes a backup, if the user can make one now."""
     backup = status.get("backup")
     if backup is None or (last := backup["last"]) is None:
-        return "Last backup: none" + (f"; to make one now, run: {command}" if command else "")
+        restore = status.get("restore")
+        none = f"none since the restore of {restore['backup']}" if restore else "none"
+        return f"Last backup: {none}" + (f"; to make one now, run: {command}" if command else "")
     upcoming = f"; next at {at}" if (at := _time(backup["next_at"])) else ""
     return f"Last backup: {age(last['age_s'])}, {format_size(last['size_bytes'])}{upcoming}"
 

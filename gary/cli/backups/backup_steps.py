@@ -26,7 +26,7 @@ from gary.text.shell_commands import shell_command
 if TYPE_CHECKING:
     from gary.protocol.replies.backups import BackupReply, BackupsReply, JobStep, ReadBackupReply, RestoreStatus
     from gary.protocol.replies.common import Gap
-    from gary.protocol.replies.deploy import DeployReply
+    from gary.protocol.replies.deploy import ChangeRow, DeployReply
     from gary.protocol.replies.drills import DrillReply
     from gary.protocol.replies.status import StatusReply
 
@@ -96,14 +96,18 @@ def as_duplicate(
     return {**found, "name": name, "exists": exists, "pauses_schedule": False, "spec": to_json(spec)}, notes
 
 
-def check_databases_stay(agent: Client, found: ReadBackupReply, secrets: Mapping[str, str], *, replaces: bool) -> None:
-    """Raise the agent's refusal of a restore that would delete a database with its container. Nothing is changed."""
+def planned_changes(
+    agent: Client, found: ReadBackupReply, secrets: Mapping[str, str], *, replaces: bool, new_data: bool
+) -> list[ChangeRow]:
+    """Return how a restore would change the deployed services, or raise the agent's refusal. Nothing is changed."""
     trial = {"spec": found["spec"], "content": found["content"] or None, "secrets": secrets, "replace": replaces}
     try:
-        list(agent.use_backups(ops.RESTORE, found["name"], {**trial, "dry_run": True}))
+        items = agent.use_backups(ops.RESTORE, found["name"], {**trial, "new_data": new_data, "dry_run": True})
+        return result_of(items, lambda item: item if "generation" in item else None, is_quiet=True)["changes"]
     except CommandError as error:
         if error.code is not ErrorCode.NOT_FOUND:  # The restore first creates a missing secret, and is checked then.
             raise
+        return []
 
 
 def begin_restore(

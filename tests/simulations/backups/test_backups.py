@@ -174,6 +174,7 @@ def test_a_new_cluster_gets_the_application_with_its_data_and_its_local_image() 
     assert sorted(new.starts) == [*saved.items(), ("web/1", ())]
     assert (new.status()["backup"]["next_at"], old.safely.violations, new.safely.violations) == (None, [], [])
     assert not any(host.data.staged for host in new.cluster.hosts)
+    assert "Last backup: none since the restore of " in run_gary(new.cluster, new.member, "status", "shop")[1]
 
     new.cluster.answer(new.member, "deploy", {"spec": to_json(old.state.spec)})
     assert new.status()["backup"]["next_at"] is not None

@@ -80,6 +80,16 @@ def test_each_changed_secret_needs_a_choice_and_the_backups_value_reaches_all_it
     assert it.values("shop") == {b"old"}
 
 
+def test_the_plan_of_a_restore_shows_the_definitions_that_go_back(it: Rotation) -> None:
+    it.begin_with(DB)
+    assert "definitions" not in it.run("restore shop --dry-run")
+    it.deploy(shop(replace(DB, files=FILES), replace(WEB, files=FILES, image="next"), replace(WEB, name="new")))
+    started, plan = it.cluster.started(), it.run("restore shop --dry-run")
+    assert plan.endswith("definitions:\n  - new: web, 1 replica\n  ~ web: image next -> web\n")
+    it.cluster.run(10.0)
+    assert it.cluster.started() == started
+
+
 def test_a_failed_restore_changes_no_other_application(it: Rotation) -> None:
     it.begin_with(replace(DUMPING, backup=BackupMethod(dump=("dump",), load=("false",))))
     it.deploy(external.secret("password", b"new"))
