@@ -277,6 +277,8 @@ def _one_after_another(scene: Scene, first: Host, second: Callable[[], Host]) ->
     with _dead(scene, first):
         time.sleep(BETWEEN_DEATHS_S)
         host = second()
+        is_minority = 2 * (sum(each.is_on for each in scene.system.hosts) - 1) <= len(scene.system.hosts)
+        scene.step.job_waits = is_minority and "job" in scene.system.placement()[host.name]
         scene.step.again_at = time.time()
         with _dead(scene, host):
             yield

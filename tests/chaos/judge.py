@@ -146,6 +146,8 @@ def outage_s(failures: Sequence[Request]) -> float:
 
 def jobs_due_from(step: Step) -> float:
     """Return from when the client can see the job's runs. A run on a host that is cut off does not reach it."""
+    if step.job_waits:
+        return step.repaired_at
     return step.in_place_at if step.cut_off and step.in_place_at else step.began_at
 
 

@@ -113,6 +113,8 @@ class Step:
     """The routes with ``partition: heal`` whose home was cut off or had no agent. They may have had two homes."""
     waiting: list[str] = field(default_factory=list)
     """The routes that may wait for an operator from ``again_at`` until the repair."""
+    job_waits: bool = False
+    """Whether the job's host died and left a minority, which must wait for it."""
     idle: list[float] = field(default_factory=list)
     """The begin and end of the time on a slow link before the copy."""
     address_move: list[float] = field(default_factory=list)

@@ -163,6 +163,15 @@ def test_only_a_run_that_was_due_before_the_end_of_a_partition_may_be_missed(run
     assert ("scheduled job" in failure(recording)) == fails
 
 
+@pytest.mark.parametrize(("runs", "fails"), [([1, 61, 165, 181], False), ([1, 61, 165], True)])
+def test_a_minority_may_wait_for_the_jobs_host_only_until_the_repair(runs, fails):
+    recording = recorded(again_at=115, job_waits=True)
+    recording.steps[0].ended_at, recording.job_runs = 220, runs
+    assert ("scheduled job" in failure(recording)) == fails
+    recording.steps[0].job_waits = False
+    assert "scheduled job" in failure(recording)
+
+
 def compared(failing: range, control_failing: range, **step: Any) -> Recording:
     """Return a gap that is over at 60 s, with a control."""
     control = recorded(*control_failing)
