@@ -237,7 +237,8 @@ def _other_clock(ahead_s: float) -> dict[str, str]:
     assert library is not None, "libfaketime is not installed"
     # With libfaketime's "monotonic fix", timed waits return at once, and the agent's threads spin.
     real_waits = {"FAKETIME_DONT_FAKE_MONOTONIC": "1", "FAKETIME_FORCE_MONOTONIC_FIX": "0"}
-    return {"LD_PRELOAD": str(library), "FAKETIME": f"{ahead_s:+g}s", **real_waits}
+    # With shifted file times, Python would compile all modules again, which outlasts a lease on a busy machine.
+    return {"LD_PRELOAD": str(library), "FAKETIME": f"{ahead_s:+g}s", "NO_FAKE_STAT": "1", **real_waits}
 
 
 @contextlib.contextmanager
