@@ -1,7 +1,7 @@
 """Measure how gossip settings trade off failure detection time, false positives and traffic.
 
-Varies one setting at a time, and takes several minutes. Exits with 1 if a setting has the opposite of its expected
-effect.
+Varies one setting at a time, and takes about half an hour of CPU time. Exits with 1 if a setting has the opposite of
+its expected effect.
 """
 
 from __future__ import annotations

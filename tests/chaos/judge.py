@@ -16,7 +16,7 @@
   ``power-blackout``, and after its host was exempt (see below).
 - Late reset: The time from the end of the database's outage until a replica's subscription is reset. Limit: 5 s.
 - Job delay: The time from a scheduled minute to the next run. Limit: 30 s, plus the length of an overload. No limit for
-  a run that is due before a cut-off host is back.
+  a run that is due before a cut-off host is back, or before the repair if only a minority has outlived the job's host.
 
 Failed requests at a clone's own address are exempt from the outage. With ``--each-host``, so are those at a host that
 is off or whose tunnel is blocked.
